@@ -10,11 +10,11 @@ from keystead.errors import NeedsHigherLevel, NotReady
 
 OLDEST: Final = 1
 """The forms of version 0.1.0, which knows no levels."""
-NEWEST: Final = 3
+NEWEST: Final = 4
 """The newest level that this version reads."""
-VERSIONS: Final = {1: "0.1.0", 2: "0.2.0", 3: "0.3.0"}
+VERSIONS: Final = {1: "0.1.0", 2: "0.2.0", 3: "0.3.0", 4: "0.4.0"}
 """The version that brought each level."""
-_FIRST_REVISIONS: Final = {2: "0007", 3: "0009"}
+_FIRST_REVISIONS: Final = {2: "0007", 3: "0009", 4: "0010"}
 """The first revision of the database that came with each later level."""
 
 

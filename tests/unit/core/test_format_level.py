@@ -7,10 +7,10 @@ from keystead.errors import NeedsHigherLevel, NotReady
 
 
 @pytest.mark.parametrize(
-    ("revision", "level"), [("0001", 1), ("0006", 1), ("0007", 2), ("0008", 2), ("0009", 3), ("0012", 3)]
+    ("revision", "level"), [("0001", 1), ("0006", 1), ("0007", 2), ("0008", 2), ("0009", 3), ("0010", 4)]
 )
 def test_the_oldest_usable_revision_has_the_level(revision: str, level: int) -> None:
-    """Version 0.1.0 knows the revisions up to 0006, version 0.2.0 those up to 0008."""
+    """Version 0.1.0 knows the revisions up to 0006, 0.2.0 those up to 0008, 0.3.0 those up to 0009."""
     assert level_of_revision(revision) == level
 
 

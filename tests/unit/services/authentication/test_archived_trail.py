@@ -83,7 +83,7 @@ def test_nothing_is_archived_before_the_upgrade_is_finished(
     trail: IdentityTrail, archived: ArchivedIdentityTrail, tmp_path: Path
 ) -> None:
     """Earlier versions read the same archives, and would take this for a damaged trail."""
-    publish_format_level(HostDisk(tmp_path / "domain", public=True), NEWEST - 1)
+    publish_format_level(HostDisk(tmp_path / "domain", public=True), 2)
     trail.record(ACT)
     assert (finish(archived), archived.usage().oldest) == (0, 0)
 
