@@ -1,0 +1,114 @@
+"""Debian's Ceph Object Gateway on the loopback address, with one monitor and one OSD that keeps objects in memory."""
+
+import socket
+import subprocess
+import time
+import uuid
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from shutil import which
+from threading import Event
+
+from tests.acceptance.role_processes import free_port
+from tests.cluster.control_plane import server
+
+ACCESS_KEY, SECRET = "keystead", "secret-of-this-test"
+LIFECYCLE_DAY_SECONDS = 3
+"""The gateway applies lifecycle rules this often, and counts this long as a day."""
+_START_TIMEOUT_SECONDS = 600
+_CONFIGURATION = """\
+[global]
+fsid = {cluster}
+mon_host = v2:127.0.0.1:{monitor_port}
+public_addr = 127.0.0.1
+cluster_addr = 127.0.0.1
+ms_bind_msgr1 = false
+ms_bind_port_min = 20000
+ms_bind_port_max = 21000
+ms_mon_client_mode = crc
+auth_cluster_required = none
+auth_service_required = none
+auth_client_required = none
+run_dir = {folder}
+crash_dir = {folder}
+admin_socket =
+log_file = {folder}/$name.log
+mon_cluster_log_file = {folder}/cluster.log
+mon_data = {folder}/monitor
+mon_data_avail_crit = 0
+osd_data = {folder}/osd
+osd_objectstore = memstore
+memstore_device_bytes = 8589934592
+osd_crush_chooseleaf_type = 0
+osd_pool_default_size = 1
+osd_pool_default_pg_num = 1
+osd_pool_default_pgp_num = 1
+rgw_data = {folder}/gateway
+rgw_frontends = beast endpoint=127.0.0.1:{gateway_port}
+rgw_thread_pool_size = 32
+rgw_user_max_buckets = 0
+rgw_override_bucket_index_max_shards = 1
+rgw_lc_max_objs = 1
+rgw_lc_debug_interval = {lifecycle_day_seconds}
+"""
+
+
+@dataclass(frozen=True)
+class Gateway:
+    """A running gateway. ``credentials`` is a file in the form that the storage service reads."""
+
+    url: str
+    credentials: Path
+
+
+@contextmanager
+def running_radosgw(folder: Path) -> Iterator[Gateway]:
+    """Run a new Ceph cluster in a new folder, and yield its gateway once that answers."""
+    assert which("radosgw"), "this test needs Debian's radosgw, ceph-mon and ceph-osd: .ci/system-packages soak"
+    for name in ("monitor", "osd", "gateway"):
+        (folder / name).mkdir(parents=True)
+    cluster, osd, monitor_port, gateway_port = str(uuid.uuid4()), str(uuid.uuid4()), free_port(), free_port()
+    configuration = folder / "ceph.conf"
+    configuration.write_text(
+        _CONFIGURATION.format(
+            cluster=cluster,
+            folder=folder,
+            monitor_port=monitor_port,
+            gateway_port=gateway_port,
+            lifecycle_day_seconds=LIFECYCLE_DAY_SECONDS,
+        )
+    )
+
+    def run(program: str, *arguments: str) -> None:
+        command = [program, "--conf", configuration, *arguments]
+        done = subprocess.run(command, capture_output=True, cwd=folder, timeout=_START_TIMEOUT_SECONDS, check=False)
+        assert done.returncode == 0, done.stderr.decode()
+
+    with ExitStack() as stack:
+
+        def start(program: str, *arguments: str) -> None:
+            stack.enter_context(server(folder / f"{program}.out", program, "--conf", configuration, "-f", *arguments))
+
+        run("monmaptool", "--create", "--fsid", cluster, "--addv", "a", f"[v2:127.0.0.1:{monitor_port}]", "monmap")
+        run("ceph-mon", "--mkfs", "--id", "a", "--monmap", "monmap")
+        start("ceph-mon", "--id", "a")
+        run("ceph", "osd", "new", osd)
+        run("ceph-osd", "--mkfs", "--id", "0", "--osd-uuid", osd)
+        start("ceph-osd", "--id", "0")
+        keys = (f"--access-key={ACCESS_KEY}", f"--secret={SECRET}")
+        run("radosgw-admin", "user", "create", "--uid=keystead", "--display-name=Keystead", *keys)
+        start("radosgw")
+        _wait_for_port(gateway_port)
+        (folder / "credentials").write_text(f"{ACCESS_KEY}\n{SECRET}\n")
+        yield Gateway(f"http://127.0.0.1:{gateway_port}", folder / "credentials")
+
+
+def _wait_for_port(port: int) -> None:
+    deadline = time.monotonic() + _START_TIMEOUT_SECONDS
+    while time.monotonic() < deadline:
+        with suppress(ConnectionRefusedError), socket.create_connection(("127.0.0.1", port)):
+            return
+        Event().wait(0.2)
+    raise TimeoutError(f"radosgw did not listen on port {port} within {_START_TIMEOUT_SECONDS} seconds")
