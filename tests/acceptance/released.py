@@ -20,13 +20,15 @@ from botocore.credentials import Credentials
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import padding
 
+from tests.acceptance.production_hosts import patiently
+from tests.acceptance.released_requests import replay
 from tests.acceptance.service import Service, keystead, raw_answer
 
 DAY = 86400
 OAEP = padding.OAEP(padding.MGF1(hashes.SHA256()), hashes.SHA256(), None)
 OF_HOLDERS = {"DescribeShredding", "DescribeSuspension", "ListKeyMaterials", "DescribePlacement"}
 """Own operations whose answers name the security modules, which others replace after a recovery."""
-KEPT_HEADERS = {"content-type", "etag", "last-modified", "content-range"}
+KEPT_HEADER_PREFIXES = ("access-control-", "cache-control", "content-", "etag", "last-modified", "x-amz-")
 
 Recorded = Mapping[str, Any]
 Ask = Callable[..., dict[str, Any]]
@@ -46,6 +48,11 @@ class ReleasedInstallation:
         self.data = folder / "data"
         then = json.loads((folder / "expected.json").read_text())
         self.then: dict[str, Any] = of_release_1(then) if "regions" in then else then
+
+    def omit_objects(self) -> None:
+        """Run no storage service, and expect no objects."""
+        options = [option for option in self.then["options"] if option != "--storage"]
+        self.then |= {"options": options, "s3": [], "later_s3": []}
 
     def caller(self, service: Service, region: str, name: str = "root") -> Ask:
         """Return a function that sends requests with credentials of the released installation."""
@@ -150,7 +157,7 @@ def told_of(ask: Ask, key: str, then: Recorded) -> dict[str, Any]:
         "tags": tags if isinstance(tags, str) else sorted([tag["TagKey"], tag["TagValue"]] for tag in tags),
         "rotations": rotations,
         # Version 0.1.0's record has the error of either of the two.
-        "rotation": rotations if isinstance(then["rotation"], str) and isinstance(status, dict) else status,
+        "rotation": rotations if isinstance(then.get("rotation"), str) and isinstance(status, dict) else status,
     }
     if "materials" in then:
         materials = listed(ask, "Keystead.ListKeyMaterials", "Materials", KeyId=key)
@@ -175,7 +182,7 @@ def differences(then: Any, now: Any, place: str = "") -> Iterator[str]:
 
 def is_due(then: Recorded) -> bool:
     """Whether a key has since reached a date of deletion, expiry, shredding or rotation."""
-    metadata, rotation = then["metadata"], then["rotation"]
+    metadata, rotation = then["metadata"], then.get("rotation")
     dates = [metadata[name] for name in ("DeletionDate", "ValidTo") if name in metadata]
     dates += [then["RuleDueDate"]] if "RuleDueDate" in then else []
     if isinstance(rotation, dict) and rotation["KeyRotationEnabled"]:
@@ -198,10 +205,11 @@ def assert_keys_are_unchanged(released: ReleasedInstallation, service: Service, 
             assert {entry["KeyId"] for entry in listed(ask, "ListKeys", "Keys")} <= keys.keys()
 
 
-def unlocked(ask: Ask, one: Recorded) -> dict[str, str]:
+def unlocked(released: ReleasedInstallation, service: Service, one: Recorded) -> dict[str, str]:
     """Return the member with which the owner of a suspended key shows that it is his; empty for other requests."""
     if "unlock" not in one:
         return {}
+    ask = released.caller(service, one["region"], one["by"])
     lock = b64decode(ask("Keystead.DescribeSuspension", KeyId=one["fields"]["KeyId"])["Lock"])
     owner: Any = serialization.load_pem_private_key(one["unlock"].encode(), None)
     return {"LockKey": b64encode(owner.decrypt(lock, OAEP)).decode()}
@@ -211,8 +219,7 @@ def assert_calls_are_answered(released: ReleasedInstallation, service: Service, 
     """Each request has the recorded answer or error."""
     ended = {name for name, end in released.then.get("sessions", {}).items() if end < time.time()}
     for one in calls:
-        ask = released.caller(service, one["region"], one["by"])
-        now = answer_or_error(ask, one["operation"], **one["fields"], **unlocked(ask, one))
+        now = replay(service, released.then, one, {**one["fields"], **unlocked(released, service, one)})
         then = "ExpiredTokenException" if one["by"] in ended else one.get("error") or one["answer"]
         assert list(differences(then, now, one["what"])) == []
 
@@ -234,14 +241,15 @@ def assert_commands_tell_the_same(released: ReleasedInstallation) -> None:
         assert list(differences(one["told"], json.loads(ended.stdout), one["what"])) == []
 
 
-def stored(service: Service, credentials: tuple[str, ...], region: str, one: Recorded) -> dict[str, Any]:
+def stored(service: Service, credentials: tuple[str, ...] | None, region: str, one: Recorded) -> dict[str, Any]:
     """Return what matters of an answer of the storage service: no dates and ids of the request."""
     endpoint = service.environment["AWS_ENDPOINT_URL_S3"]
     target = quote(one["path"], "/-_.~") + (f"?{urlencode(one['query'], quote_via=quote)}" if one["query"] else "")
     body = one.get("body", "").encode()
     request = AWSRequest(one["method"], endpoint + target, one["headers"], body)
     request.headers["X-Amz-Content-SHA256"] = sha256(body).hexdigest()
-    S3SigV4Auth(Credentials(*credentials), "s3", region).add_auth(request)
+    if credentials:
+        S3SigV4Auth(Credentials(*credentials), "s3", region).add_auth(request)
     connection = http.client.HTTPConnection(urlsplit(endpoint).netloc, timeout=60)
     try:
         connection.request(one["method"], target, body, dict(request.headers))
@@ -251,6 +259,7 @@ def stored(service: Service, credentials: tuple[str, ...], region: str, one: Rec
         connection.close()
     headers = {name.lower(): value for name, value in answer.getheaders()}
     told: dict[str, Any] = {"status": answer.status, "headers": {k: v for k, v in headers.items() if is_kept(k)}}
+    told["metadata"] = sorted(name for name in headers if name.startswith("x-amz-meta-"))
     if "xml" in headers.get("content-type", "") and content.startswith(b"<"):
         told["texts"] = list(texts_of(ET.fromstring(content)))  # noqa: S314 - of our own service
     elif content.startswith(b"{"):
@@ -262,9 +271,7 @@ def stored(service: Service, credentials: tuple[str, ...], region: str, one: Rec
 
 def is_kept(header: str) -> bool:
     """Whether an answer's header says something of the object."""
-    return header in KEPT_HEADERS or (
-        header.startswith("x-amz-") and "request-id" not in header and "id-2" not in header
-    )
+    return header.startswith(KEPT_HEADER_PREFIXES) and header not in {"x-amz-request-id", "x-amz-id-2"}
 
 
 def texts_of(element: ET.Element, above: str = "") -> Iterator[str]:
@@ -280,13 +287,37 @@ def texts_of(element: ET.Element, above: str = "") -> Iterator[str]:
 def assert_objects_are_unchanged(released: ReleasedInstallation, service: Service) -> None:
     """Each request for objects has the recorded answer; new elements are allowed."""
     for one in [*released.then["s3"], *released.then.get("later_s3", [])]:
-        now = stored(service, released.then["credentials"][one["by"]], one["region"], one)
+        now = stored(service, released.then["credentials"].get(one["by"]), one["region"], one)
         # Messages for people may change.
         gone = {text for text in one["told"].get("texts", []) if "/Error/Message: " not in text}
         gone -= set(now.get("texts", []))
         others = {name: told for name, told in one["told"].items() if name != "texts"}
         wrong = [*gone, *differences(others, now, one["what"])]
         assert wrong == [], (one["what"], wrong)
+
+
+def look_up_events(ask: Ask, fields: Recorded) -> dict[str, Any]:
+    """Return the events of all pages by id; fails while the event reader has not caught up."""
+    events: dict[str, Any] = {}
+    continuation: dict[str, str] = {}
+    while True:
+        page = ask("Keystead.LookupEvents", **fields, **continuation)
+        assert not page.get("ModulesAway")
+        for event in page["Events"]:
+            events[event["EventId"]] = {**event, "CloudTrailEvent": json.loads(event["CloudTrailEvent"])}
+        if "NextToken" not in page:
+            return events
+        continuation = {"NextToken": page["NextToken"]}
+
+
+def assert_events_are_found(released: ReleasedInstallation, service: Service) -> None:
+    """Each recorded lookup finds the same events, and no others."""
+    for lookup in released.then.get("lookups", []):
+        ask = released.caller(service, lookup["region"], lookup["by"])
+        found = patiently(partial(look_up_events, ask, lookup["fields"]))
+        expected = {event_id: released.then["events"][lookup["by"]][event_id] for event_id in lookup["ids"]}
+        assert found.keys() == expected.keys(), lookup["what"]
+        assert list(differences(expected, found, lookup["what"])) == []
 
 
 def assert_complete(released: ReleasedInstallation, service: Service, *, by_new_modules: bool = False) -> None:
@@ -298,6 +329,7 @@ def assert_complete(released: ReleasedInstallation, service: Service, *, by_new_
     assert_keys_are_unchanged(released, service, by_new_modules=by_new_modules)
     assert_calls_are_answered(released, service, [one for one in released.then["calls"] if matters(one)])
     assert_signatures_verify(released, service)
+    assert_events_are_found(released, service)
     assert_objects_are_unchanged(released, service)
     if not by_new_modules:
         assert_commands_tell_the_same(released)

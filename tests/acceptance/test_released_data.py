@@ -1,22 +1,26 @@
 """This version opens everything that released versions stored; ``tests/releases/README.md`` describes the archives."""
 
 import json
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+import botocore.auth
 import pytest
 
 from keystead.host.terminal import Exit
 from tests.acceptance.released import (
     ReleasedInstallation,
     assert_audit_trails_are_intact,
+    assert_calls_are_answered,
     assert_complete,
     differences,
     done,
 )
-from tests.acceptance.service import REPOSITORY, Service, keystead, only_sqlite, running
+from tests.acceptance.service import ON_POSTGRESQL, REPOSITORY, Service, keystead, only_sqlite, running
 from tests.postgresql import running_server
 from tests.simulators.soft_hsm import LIBRARY
 
@@ -25,6 +29,15 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 RELEASES = REPOSITORY / "tests" / "releases"
 OF_ONE_HOST = ("installation", "dropped", "unfinished", "finished")
 WITH_RECOVERY = [RELEASES / "1" / "installation.tar.xz", *sorted(RELEASES.glob("*/recovery.tar.xz"))]
+SHIFTED_CLOCK = """
+import time
+
+def shift(read, offset):
+    return lambda: read() + offset
+
+time.time = shift(time.time, {offset_seconds})
+time.time_ns = shift(time.time_ns, {offset_seconds} * 1_000_000_000)
+"""
 
 
 @pytest.fixture
@@ -69,6 +82,8 @@ def assert_commands_have_the_same_output(release: Path, data: Path) -> None:
 @of_each(*[archive for name in OF_ONE_HOST for archive in sorted(RELEASES.glob(f"*/{name}.tar.xz"))])
 def test_a_released_data_directory_opens(released: ReleasedInstallation) -> None:
     """With keys, users, domain documents, shredded and suspended keys, and audit trails."""
+    if ON_POSTGRESQL:
+        released.omit_objects()  # the installation is moved there, and its objects are not
     assert_audit_trails_are_intact(released)
     with served(released) as service:
         assert_complete(released, service)
@@ -83,11 +98,31 @@ def test_a_released_data_directory_opens(released: ReleasedInstallation) -> None
 @of_each(*sorted(RELEASES.glob("*/installation.tar.xz")))
 def test_released_backups_are_restored(released: ReleasedInstallation) -> None:
     """The backups of all regions together restore the whole installation."""
+    released.omit_objects()
+    released.then |= {"keys": released.then.get("keys_in_backups", released.then["keys"]), "lookups": []}
     for name, region in sorted(released.then["backups"].items(), key=lambda backup: backup[1]):
         done("backup", "verify", released.folder / name)
         done("restore", released.folder / name, "--data", released.folder / "restored" / region)
     with served(released, released.folder / "restored") as service:
         assert_complete(released, service)
+
+
+@of_each(RELEASES / "3" / "installation.tar.xz")
+def test_released_temporary_credentials_keep_their_state(
+    released: ReleasedInstallation, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """They last 36 hours at most, so the clocks of the service and the client go back to the day of the release."""
+    offset_seconds = int(released.then["temporary_at"] - time.time())
+    clock = released.folder / "clock"
+    clock.mkdir()
+    (clock / "sitecustomize.py").write_text(SHIFTED_CLOCK.format(offset_seconds=offset_seconds))
+    monkeypatch.setattr(
+        botocore.auth, "get_current_datetime", lambda: datetime.fromtimestamp(time.time() + offset_seconds, UTC)
+    )
+    with running(
+        released.data, "--identity", "--identity-port", "0", environment={"PYTHONPATH": str(clock)}
+    ) as service:
+        assert_calls_are_answered(released, service, released.then["temporary"])
 
 
 @of_each(*WITH_RECOVERY)

@@ -194,7 +194,7 @@ def use(installation: Installation) -> Iterator[list[tuple[bytes, bytes]]]:
     assert not failures, f"{failures}\n{installation.logs()}"
 
 
-@only_sqlite("the last release has nothing else")
+@only_sqlite("the release's data is in SQLite")
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_roles_are_replaced_one_by_one_and_back(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ import msgspec
 
 from tests.cluster.control_plane import Object
 
-PROGRAM_0_2 = Path(__file__).parents[1] / "releases" / "2" / "program.tar.xz"
+PROGRAM_0_2 = Path(__file__).with_name("program-0.2.tar.xz")
 _HOME = Path("/opt/keystead")
 _SYSTEM = (
     *("--ro-bind", "/usr", "/usr"),
