@@ -70,6 +70,7 @@ lock: $(CLIENTS)/.installed ## resolve the newest allowed dependencies and write
 	$(LOCK) --upgrade --group build -c requirements/dev.lock -o requirements/build.lock
 	$(LOCK) --upgrade --group fuzzing -c requirements/dev.lock -o requirements/fuzzing.lock
 	$(LOCK) --upgrade --group bench -c requirements/dev.lock -o requirements/bench.lock
+	$(LOCK) --upgrade --group patroni -c requirements/dev.lock -o requirements/patroni.lock
 	$(LOCK) --upgrade --group clients -o requirements/clients.lock
 	cd tests/clients && $(NPM) update --package-lock-only --omit-lockfile-registry-resolved
 	@! grep -n '://' requirements/*.lock tests/clients/package-lock.json

@@ -20,7 +20,7 @@ NEWER_POSTGRESQL = "/opt/postgresql"
 _KEPT = REPOSITORY / "build" / "hosts"
 """Has the packages and the last disk, because to install them takes a minute."""
 _INSTALLED = ("LICENSE", "NOTICE", "README.md", "pyproject.toml", ".ci", "deploy", "requirements", "src")
-_LOCKS = ("run", "build", "hsm", "storage")
+_LOCKS = ("run", "build", "hsm", "storage", "patroni")
 _PIP = "[global]\nno-index = true\nfind-links = /opt/packages\n"
 _RELEASE = f"""
 rm -r /opt/keystead-*
@@ -51,7 +51,7 @@ def of_this_version(folder: Path) -> Disk:
         if not stamp.exists() or stamp.read_text() != digest:
             stamp.unlink(missing_ok=True)
             offer_packages(disk, checkout)
-            install(disk, f"{CHECKOUT}/deploy/systemd/install")
+            install(disk, f"{CHECKOUT}/deploy/systemd/install patroni")
             stamp.write_text(digest)
         subprocess.run(["cp", "--archive", disk.folder, folder], check=True)
     return Disk(folder)

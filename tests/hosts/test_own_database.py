@@ -11,7 +11,7 @@ from itertools import pairwise
 import pytest
 
 from keystead.core.database_hosts import ETCD_PORT, LOCAL_ETCD_PORT, PATRONI_PORT, POSTGRESQL_PORT
-from keystead.host.own_database import PUBLIC, STATE
+from keystead.host.own_database import PUBLIC, SOCKETS, STATE
 from tests.acceptance.probes import BETWEEN_WRITES, ONCE, answer, wait_until
 from tests.acceptance.production_hosts import patiently
 from tests.hosts import joining, own_database, pages
@@ -22,6 +22,8 @@ from tests.hosts.site import Site
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2_400)]
 
+PARTITION_ROUNDS = 3
+"""With Patroni 3.0, about every second one lost keys."""
 OF_SERVER = (f"{STATE}/server.pem", f"{STATE}/server.key")
 OF_FRONT_END = ("/var/lib/keystead/cryptography/database.pem",) * 2
 """Certificate and key."""
@@ -102,6 +104,40 @@ def test_clients_lose_nothing_when_servers_fail(site: Site) -> None:
     patiently(lambda: site.client().disable_key(KeyId=key))
 
 
+def test_a_primary_that_was_cut_off_comes_back_as_a_standby_and_keeps_its_data(site: Site) -> None:
+    own_database.three_hosts(site)
+    for _ in range(PARTITION_ROUNDS):
+        servers = wait_until_complete(site)
+        cut, successor = servers["primary"], servers["synchronous"]
+        copies = len(list_former_data(cut))
+        cut.network.drop("INPUT", "OUTPUT", peers=[one.address for one in site.hosts.values() if one is not cut])
+        # A change that no standby confirms: only this server has it.
+        query(cut, "SET synchronous_commit = local; CREATE TABLE diverged AS SELECT 'only here' AS text")
+        client = site.client(successor.name, retries=ONCE)
+        wait_until(lambda client=client: answer(client.create_key) == "served")
+        key = patiently(client.create_key)["KeyMetadata"]["KeyId"]
+        cut.network.drop_nothing()
+        wait_until(lambda cut=cut, copies=copies: len(list_former_data(cut)) > copies)
+        assert wait_until_complete(site)["primary"] is successor
+        assert patiently(lambda cut=cut, key=key: site.client(cut.name).describe_key(KeyId=key))
+        assert query(cut, "SELECT to_regclass('diverged')") == ""
+
+    reading = "\n".join(pages.commands(PAGE, "Data that was set aside"))
+    site.type(cut, pages.filled(reading, {"NAME": list_former_data(cut)[-1]}))
+    assert "only here" in cut.read("former.sql").decode()
+
+
+def query(host: Machine, statement: str) -> str:
+    """Return the result of a statement on the server of a host."""
+    psql = f"psql -XAtq -v ON_ERROR_STOP=1 -h {SOCKETS} -p {POSTGRESQL_PORT} -U postgres keystead"
+    return host.run(f"cd / && runuser -u keystead-database -- {psql}", statement.encode())
+
+
+def list_former_data(host: Machine) -> list[str]:
+    """Return the names of the data directories that a host has set aside, oldest first."""
+    return host.run(f"ls {STATE}/former-data 2>/dev/null || true").split()
+
+
 def test_only_the_hosts_of_the_domain_have_the_database(site: Site) -> None:
     first, second, third = own_database.three_hosts(site)
     key = site.client().create_key()["KeyMetadata"]["KeyId"]
@@ -118,6 +154,7 @@ def test_only_the_hosts_of_the_domain_have_the_database(site: Site) -> None:
     standby = wait_until_complete(site)["standby"]
     (copying,) = pages.commands(PAGE, "Have a standby copy the database again")
     site.type(first, pages.filled(copying, {"host-c": standby.name}))
+    wait_until(lambda: list_former_data(standby))
     wait_until_complete(site)
 
     # It goes on running, with its connections.

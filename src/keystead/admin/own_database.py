@@ -31,13 +31,9 @@ from keystead.primitives import pinned_certificates
 from keystead.services.database import etcd, files, patroni
 from keystead.services.database.https import LOOPBACK
 
-INSTALL: Final = (
-    "systemctl mask etcd patroni postgresql && "
-    "apt-get install --no-install-recommends etcd-server patroni postgresql python3-idna"
-)
-"""Masked, because the packages would start servers of their own, and etcd one that lets everybody in.
-
-Patroni needs idna for TLS wherever pyOpenSSL is installed, and its package does not say so."""
+INSTALL: Final = "systemctl mask etcd postgresql && apt-get install --no-install-recommends etcd-server postgresql"
+"""Masked, because the packages would start servers of their own, and etcd one that lets everybody in."""
+INSTALL_PATRONI: Final = "deploy/systemd/install patroni"
 UNITS: Final = ("keystead-database.service", "keystead-database-server.service")
 PATIENCE: Final = 120.0
 """Seconds in which a new database accepts connections."""
@@ -133,11 +129,20 @@ def _address(options: HostOptions) -> str:
         raise UsageError(f"no server can be reached at {host!r}", "give a host name or an IPv4 address") from None
 
 
+def require_patroni() -> None:
+    """Raise NotFoundError unless the Patroni that comes with Keystead is installed."""
+    if not Path(patroni.PROGRAM).exists():
+        raise NotFoundError(
+            f"this host lacks Patroni ({patroni.PROGRAM})", f"run this in a checkout of Keystead: {INSTALL_PATRONI}"
+        )
+
+
 def _programs() -> Path:
     """Return the folder of the newest PostgreSQL; raises NotFoundError if that, etcd or Patroni is missing."""
     found = [path.parent for path in _VERSIONS.glob("*/bin/postgres") if path.parts[-3].isdecimal()]
-    if not (found and Path(etcd.PROGRAM).exists() and Path(patroni.PROGRAM).exists()):
-        raise NotFoundError("this host lacks etcd, Patroni or PostgreSQL", INSTALL)
+    if not (found and Path(etcd.PROGRAM).exists()):
+        raise NotFoundError("this host lacks etcd or PostgreSQL", INSTALL)
+    require_patroni()
     return max(found, key=lambda path: int(path.parent.name))
 
 

@@ -63,7 +63,11 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
         watched(monitoring_report, clock, configuration.monitoring, group_may_connect=group),
         asyncio.TaskGroup() as tasks,
     ):
-        lasting = (agent.run(domain.state, domain.other_agents), agent.end_strangers(server))
+        lasting = (
+            agent.run(domain.state, domain.other_agents),
+            agent.end_strangers(server),
+            agent.remove_expired_copies(clock),
+        )
         running = [tasks.create_task(one) for one in lasting]
         await until_stopped()
         for task in running:

@@ -1,6 +1,7 @@
 """Keeps etcd, Patroni and PostgreSQL of this host in line with the hosts that the domain has."""
 
 import asyncio
+import shutil
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final, Literal, Protocol
@@ -10,18 +11,19 @@ import msgspec
 from keystead.core import database_hosts, metrics
 from keystead.core.database_hosts import POSTGRESQL_PORT, Host
 from keystead.core.domain.state import DomainState
-from keystead.core.ports import Disk, Network
+from keystead.core.ports import Clock, Disk, Network
 from keystead.core.protocols.introductions import Introduction
 from keystead.core.protocols.monitoring import Report
 from keystead.errors import PeerUnavailable, Refusal, RepositoryUnavailable
 from keystead.persistence.database import Queries
 from keystead.primitives.digest import sha256
-from keystead.services.database import files, patroni
+from keystead.services.database import files, former_data, patroni
 from keystead.services.database.etcd import Etcd
 from keystead.transport.exchange import exchange
 
 LOOK: Final = 1.0
 """Seconds between two rounds."""
+CLEANUP_INTERVAL_SECONDS: Final = 30.0
 _END_STRANGERS: Final = """
 SELECT pg_terminate_backend(pid) FROM pg_stat_ssl
 WHERE client_dn IS NOT NULL AND substring(client_dn FROM 'O=([0-9a-f]+)') <> ALL (string_to_array(?, ','))
@@ -97,6 +99,15 @@ class Agent:
                 await server.fetch(_END_STRANGERS, (",".join(one.signer.hex() for one in self._all),))
             await asyncio.sleep(LOOK)
 
+    async def remove_expired_copies(self, clock: Clock) -> None:
+        """Keep the former data directories of this host within their limits, until cancelled."""
+        while True:
+            copies = await asyncio.to_thread(former_data.list_copies, self._folders.own / files.FORMER_DATA)
+            for copy in former_data.select_expired(copies, clock.now(), shutil.disk_usage(self._folders.own).total):
+                await asyncio.to_thread(shutil.rmtree, copy.path, ignore_errors=True)
+                self._log.info("former_data_removed", path=str(copy.path))
+            await asyncio.sleep(CLEANUP_INTERVAL_SECONDS)
+
     @property
     def _others(self) -> list[Introduction]:
         return [host.introduction for host in self._accepted.hosts]
@@ -159,8 +170,11 @@ class Agent:
             self._is_reloaded = True
         found = {server.name: server.standing for server in servers}
         # Not before there is one: while the second host copies the database, changes would wait.
-        if is_alone or "synchronous" in found.values():
-            await self._patroni.demand_standby(is_demanded=not is_alone)
+        require_standby = False if is_alone else True if "synchronous" in found.values() else None
+        if "primary" in found.values() or require_standby is not None:  # before that, there may be no settings yet
+            changed = await self._patroni.update_settings(require_standby=require_standby)
+            if changed:
+                self._log.info("settings_changed", settings=sorted(changed))
         self._problem, self._standings = "", {one.name: found.get(one.name, "away") for one in self._all}
 
     def _store(self, accepted: _Accepted) -> None:

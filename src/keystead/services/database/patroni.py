@@ -1,19 +1,20 @@
 """Configures this host's Patroni, which runs PostgreSQL in a unit of its own, and asks it about all servers."""
 
 import shlex
-from collections.abc import Sequence
+import sys
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, Literal, TypeAlias
 
 import msgspec
 
 from keystead.core.database_hosts import LOCAL_ETCD_PORT, PATRONI_PORT, POSTGRESQL_PORT
 from keystead.core.protocols.introductions import CLIENT_USER, SERVER_USER, Introduction
-from keystead.services.database.files import CLIENTS, Folders
+from keystead.services.database.files import CLIENTS, DATA, Folders
 from keystead.services.database.https import LOOPBACK, JsonServer
 
 Standing: TypeAlias = Literal["primary", "synchronous", "standby", "behind", "away"]
 
-PROGRAM: Final = "/usr/bin/patroni"
+PROGRAM: Final = "/opt/keystead-patroni/bin/patroni"
 SUPERUSER: Final = "postgres"
 _REPLICATOR: Final = "replicator"
 _BEHIND: Final = 16 << 20
@@ -23,24 +24,41 @@ _FIRST_STATEMENTS: Final = (
     f"CREATE DATABASE keystead OWNER {CLIENT_USER} TEMPLATE template0",
 )
 _SHARED: Final = {
-    "ttl": 12,  # seconds until others take over from a host that has vanished
+    "ttl": 20,  # seconds until others take over from a host that has vanished; Patroni accepts no less
     "loop_wait": 2,
     "retry_timeout": 4,
     "primary_start_timeout": 0,  # take over from a server that has crashed, and do not wait for it
     "synchronous_mode": True,
     "failsafe_mode": True,  # the primary stays while etcd restarts, if all others confirm it
     "postgresql": {
-        "use_pg_rewind": True,
-        "remove_data_directory_on_rewind_failure": True,
         "parameters": {
             "max_connections": 500,
             "max_wal_senders": 20,
             "max_replication_slots": 20,
             "wal_keep_size": "1GB",
+            "max_slot_wal_keep_size": "1GB",  # or a standby that is stuck fills the disks of the others
         },
     },
 }
-"""What all hosts have in common. It is read when the database is made; later, ``patronictl edit-config`` changes it."""
+"""Defaults of what all hosts share. Patroni keeps them in etcd, where ``patronictl edit-config`` changes them."""
+_FORMER_DEFAULTS: Final = {"ttl": 12}
+"""Values of ``_SHARED`` in earlier versions. Any other value is an operator's choice, and stays."""
+_CLONE_COMMAND: Final = (sys.executable, "-I", "-m", "keystead.bootstrap.database_clone")
+
+
+def find_outdated_settings(
+    current: Mapping[str, Any], defaults: Mapping[str, Any] = _SHARED, former: Mapping[str, Any] = _FORMER_DEFAULTS
+) -> dict[str, Any]:
+    """Return the patch that gives a database of an earlier version the defaults of this one; empty if it has them."""
+    patch: dict[str, Any] = {}
+    for name, default in defaults.items():
+        value = current.get(name)
+        if isinstance(default, dict) and isinstance(value, dict):
+            if nested := find_outdated_settings(value, default, former.get(name, {})):
+                patch[name] = nested
+        elif value is None or value == former.get(name):
+            patch[name] = default
+    return patch
 
 
 def configuration(own: Introduction, folders: Folders, servers: str, *, may_found: bool) -> dict[str, Any]:
@@ -90,17 +108,22 @@ def _postgresql(own: Introduction, folders: Folders) -> dict[str, Any]:
     return {
         "listen": f"0.0.0.0:{POSTGRESQL_PORT}",
         "connect_address": f"{own.address}:{POSTGRESQL_PORT}",
-        "data_dir": str(folders.own / "postgresql"),
+        "data_dir": str(folders.own / DATA),
         "bin_dir": str(folders.programs),
         "pgpass": str(folders.own / "pgpass"),
-        "basebackup": [{"checkpoint": "fast"}],  # or a new standby waits for minutes
+        # pg_rewind would overwrite what only this server has. With these settings a diverged server is cloned instead,
+        # by a program that first sets its data aside. They must not be shared: a host without that would lose its data.
+        "use_pg_rewind": False,
+        "remove_data_directory_on_diverged_timelines": True,
+        "create_replica_methods": ["keystead"],
+        "keystead": {"command": shlex.join(_CLONE_COMMAND), "keep_data": True, "programs": str(folders.programs)},
         "use_unix_socket": True,
         "use_unix_socket_repl": True,
         "authentication": {
             "superuser": {"username": SUPERUSER, **tls},
             "replication": {"username": _REPLICATOR, **tls},
         },
-        # There are no passwords. Other servers need the superuser for pg_rewind.
+        # There are no passwords. Servers of version 0.3 need the superuser for pg_rewind.
         "pg_hba": [
             "local all all peer map=servers",
             "local replication all peer map=servers",
@@ -153,10 +176,6 @@ class _Cluster(msgspec.Struct, frozen=True):
     members: list[Server]
 
 
-class _Shared(msgspec.Struct, frozen=True):
-    synchronous_mode_strict: bool = False
-
-
 class Patroni:
     """This host's Patroni. Every method raises PeerUnavailable."""
 
@@ -171,7 +190,16 @@ class Patroni:
         """Return the servers whose Patroni runs."""
         return (await self._local.ask("GET", "/cluster", _Cluster)).members
 
-    async def demand_standby(self, *, is_demanded: bool) -> None:
-        """Say whether changes wait while there is no synchronous standby, as in the first seconds after a failover."""
-        if (await self._local.ask("GET", "/config", _Shared)).synchronous_mode_strict != is_demanded:
-            await self._local.send("PATCH", "/config", _Shared(is_demanded))
+    async def update_settings(self, *, require_standby: bool | None) -> dict[str, Any]:
+        """Bring the shared settings up to date, and return those that were changed.
+
+        ``require_standby`` says whether changes wait while there is no synchronous standby, as in the first seconds
+        after a failover. None leaves that as it is.
+        """
+        current = await self._local.ask("GET", "/config", dict[str, Any])
+        patch = find_outdated_settings(current)
+        if require_standby is not None and current.get("synchronous_mode_strict", False) != require_standby:
+            patch["synchronous_mode_strict"] = require_standby
+        if patch:
+            await self._local.send("PATCH", "/config", patch)
+        return patch

@@ -1,0 +1,90 @@
+"""The program with which Patroni makes this host's server a standby: sets its data aside, and copies the primary's.
+
+Patroni runs it for a new host, for a server whose history has diverged from the primary's, and for ``patronictl
+reinit``. It deletes the data directory whenever this program fails. So the directory is moved before anything else, and
+the new copy gets its place only when it is complete, which also makes a power cut harmless.
+"""
+
+import argparse
+import re
+import shutil
+import subprocess
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from keystead.bootstrap.serving import Log
+from keystead.host.system import HostClock, sync_names
+from keystead.services.database import files, former_data
+
+RETRY_INTERVAL_SECONDS: Final = 5.0
+SPARE_BYTES: Final = 128 << 20
+"""Space that a new copy must leave free, for its write-ahead log and for the other services of the host."""
+_FIRST_NEEDED_SEGMENT: Final = re.compile(r"REDO WAL file: +([0-9A-F]{24})$", re.MULTILINE)
+
+
+def clone(data: Path, programs: Path, connection: str) -> int:
+    """Replace a data directory by a copy of the server at ``connection``, and return the exit code."""
+    clock = HostClock()
+    log = Log("database", clock)
+    folder, incoming = data.with_name(files.FORMER_DATA), data.with_name(f"{data.name}.new")
+    if data.exists():
+        _set_aside(data, folder / former_data.format_name(clock.now()), programs, log)
+    shutil.rmtree(incoming, ignore_errors=True)
+    # Otherwise each attempt would fill the disk for a moment, and stop the audit trail of this host.
+    copies = former_data.list_copies(folder)
+    needed = SPARE_BYTES + (former_data.measure_size(copies[-1].path / "base") if copies else 0)
+    if (free := shutil.disk_usage(data.parent).free) < needed:
+        log.rarely("error", "no_space_to_copy_database", free_bytes=free, needed_bytes=needed)
+        return 1
+    options = ["--wal-method=stream", "--checkpoint=fast", "--no-password"]  # a spread checkpoint takes minutes
+    command = [str(programs / "pg_basebackup"), f"--pgdata={incoming}", f"--dbname={connection}", *options]
+    if code := subprocess.call(command):  # noqa: S603 - no shell
+        shutil.rmtree(incoming, ignore_errors=True)
+        return code
+    incoming.rename(data)
+    sync_names(data.parent)
+    return 0
+
+
+def _set_aside(data: Path, target: Path, programs: Path, log: Log) -> None:
+    """Move a data directory unless it is empty. Retries for ever, because to fail would have Patroni delete it."""
+    while True:
+        try:
+            if not any(data.iterdir()):
+                return
+            target.parent.mkdir(mode=0o700, exist_ok=True)
+            data.rename(target)
+            break
+        except OSError as error:
+            log.rarely("error", "former_data_not_set_aside", reason=str(error))
+            time.sleep(RETRY_INTERVAL_SECONDS)
+    sync_names(target.parent)
+    sync_names(data.parent)
+    log.rarely("warning", "former_data_set_aside", path=str(target))
+    with suppress(OSError, subprocess.CalledProcessError):  # a damaged directory stays as it is
+        _trim_write_ahead_log(target, programs)
+
+
+def _trim_write_ahead_log(data: Path, programs: Path) -> None:
+    """Remove the log before the last checkpoint: up to a gigabyte that was only kept for standbys."""
+    if (data / "backup_label").exists():  # then recovery begins earlier
+        return
+    control = subprocess.check_output([programs / "pg_controldata", data], env={"LC_ALL": "C"}, text=True)  # noqa: S603
+    if found := _FIRST_NEEDED_SEGMENT.search(control):
+        subprocess.check_call([programs / "pg_archivecleanup", data / "pg_wal", found[1]])  # noqa: S603
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Run with the arguments that Patroni gives to a method of ``create_replica_methods``."""
+    parser = argparse.ArgumentParser()
+    for name in ("--datadir", "--programs", "--connstring"):
+        parser.add_argument(name, required=True)
+    options, _ = parser.parse_known_args(arguments)
+    return clone(Path(options.datadir), Path(options.programs), options.connstring)
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

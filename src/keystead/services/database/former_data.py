@@ -1,0 +1,64 @@
+"""The data directories that this host's server had before it copied the database anew.
+
+A server that was the primary may hold changes that no other one has. Normally none of these was acknowledged. But after
+a forced failover they may be the last copy of keys, so they are set aside, and removed only within published limits.
+"""
+
+import os
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+RETENTION_DAYS: Final = 7
+MAX_COPIES: Final = 10
+MAX_DISK_SHARE: Final = 0.25
+_RETENTION_MS: Final = RETENTION_DAYS * 24 * 3600 * 1000
+_NAME_FORMAT: Final = "%Y%m%dT%H%M%S.%fZ"
+_NAME: Final = re.compile(r"[0-9]{8}T[0-9]{6}\.[0-9]{6}Z")
+
+
+class FormerCopy(msgspec.Struct, frozen=True):
+    """One data directory that was set aside."""
+
+    path: Path
+    set_aside_at_ms: int
+    size_bytes: int
+
+
+def format_name(now_ms: int) -> str:
+    """Return the name for a directory that is set aside now."""
+    return datetime.fromtimestamp(now_ms / 1000, UTC).strftime(_NAME_FORMAT)
+
+
+def list_copies(folder: Path) -> list[FormerCopy]:
+    """Return the copies in a folder, oldest first. One that an operator has renamed is not listed, and so stays."""
+    copies = []
+    for path in sorted(folder.glob("*")):
+        if _NAME.fullmatch(path.name):
+            with suppress(ValueError):
+                time = datetime.strptime(path.name, _NAME_FORMAT).replace(tzinfo=UTC)
+                copies.append(FormerCopy(path, round(time.timestamp() * 1000), measure_size(path)))
+    return copies
+
+
+def measure_size(directory: Path) -> int:
+    """Return the bytes of all files below a directory; 0 if it does not exist."""
+    size = 0
+    for parent, _, names in os.walk(directory):
+        for name in names:
+            with suppress(FileNotFoundError):
+                size += Path(parent, name).lstat().st_size
+    return size
+
+
+def select_expired(copies: Sequence[FormerCopy], now_ms: int, disk_bytes: int) -> list[FormerCopy]:
+    """Return the copies to remove, of a list that begins with the oldest. Only its age removes the newest one."""
+    kept = [copy for copy in copies if now_ms - copy.set_aside_at_ms < _RETENTION_MS][-MAX_COPIES:]
+    while len(kept) > 1 and sum(copy.size_bytes for copy in kept) > MAX_DISK_SHARE * disk_bytes:
+        del kept[0]
+    return [copy for copy in copies if copy not in kept]
