@@ -51,7 +51,7 @@ def owner(service: Service, tmp_path_factory: pytest.TempPathFactory) -> dict[st
     return {**service.environment, **own, "SIGNED_WITH": made["SignedWith"]}
 
 
-def client(environment: dict[str, str]) -> Any:
+def client(environment: dict[str, str], **config: Any) -> Any:
     """Return a boto3 client that signs with Signature Version 4A."""
     region = environment["AWS_SIGV4A_SIGNING_REGION_SET"]
     return boto3.client(
@@ -60,7 +60,7 @@ def client(environment: dict[str, str]) -> Any:
         region_name=region,
         aws_access_key_id=environment["AWS_ACCESS_KEY_ID"],
         aws_secret_access_key=environment["AWS_SECRET_ACCESS_KEY"],
-        config=Config(signature_version="v4a", sigv4a_signing_region_set=region),
+        config=Config(signature_version="v4a", sigv4a_signing_region_set=region, **config),
     )
 
 
@@ -87,6 +87,13 @@ def test_boto3_uses_the_key_and_nobody_else_does(service: Service, owner: dict[s
     for refused in (lambda: root.decrypt(CiphertextBlob=sealed), lambda: root.schedule_key_deletion(KeyId=key)):
         with pytest.raises(ClientError, match="demands that one of its signers signs the request"):
             refused()
+
+
+def test_an_owner_can_delete_a_new_alias_without_a_retry(owner: dict[str, str], key: str) -> None:
+    kms = client(owner, retries={"total_max_attempts": 1})
+    kms.create_alias(AliasName="alias/short-lived", TargetKeyId=key)
+    kms.delete_alias(AliasName="alias/short-lived")
+    assert kms.list_aliases(KeyId=key)["Aliases"] == []
 
 
 def test_the_aws_cli_uses_the_key(owner: dict[str, str], key: str, tmp_path: Path) -> None:

@@ -198,7 +198,7 @@ class SimulatedService:
         claims = replace(claims, existing=self._existing(operation.named_principals(request)))
         request = operation.with_default_key(request, claims)
         lookup = operation.lookup(request, AccountId(claims.account), Region(claims.region))
-        names, records = self._looked_up(lookup, partial(operation.not_found_error, request, claims))
+        names, records = self._looked_up(lookup, claims.account, partial(operation.not_found_error, request, claims))
         keys = tuple(self.open(record) for record in self.tamper(records))
         authorizer = self.policies or self.authorizer
         answers: tuple[bytes, ...] = ()
@@ -227,10 +227,13 @@ class SimulatedService:
     def _existing(self, named: Collection[str]) -> dict[str, str]:
         return {name: self.unique_ids.get(name, name) for name in named if name not in self.missing}
 
-    def _looked_up(self, lookup: Lookup, missing: Missing) -> tuple[tuple[AliasName, ...], tuple[KeyRecord, ...]]:
+    def _looked_up(
+        self, lookup: Lookup, account: str, missing: Missing
+    ) -> tuple[tuple[AliasName, ...], tuple[KeyRecord, ...]]:
         match lookup:
-            case Keys(wanted):
-                return (), tuple(self._found(place, want, missing) for place, want in enumerate(wanted))
+            case Keys():
+                records = {index: self._found(index, want, missing) for index, want in lookup.list_own_first(account)}
+                return (), tuple(records[index] for index in sorted(records))
             case EachKey(wanted):
                 ids = [(want, self._key_id(want.reference)) for want in wanted]
                 return (), tuple(want.trimmed(self.records[found]) for want, found in ids if found in self.records)

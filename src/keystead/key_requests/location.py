@@ -69,8 +69,9 @@ class RecordLocator:
             return _located(admitted, tuple([record for record in found if record is not None]), (), fresh=True)
         if not isinstance(lookup, Keys):
             return _located(admitted, *await self._page(lookup, admitted.authenticated.proof), fresh=True)
-        keys = [await self._existing(admitted, place, wanted) for place, wanted in enumerate(lookup.wanted)]
-        return _located(admitted, tuple(keys), (), fresh=True)
+        in_order = lookup.list_own_first(admitted.authenticated.account)
+        records = {index: await self._existing(admitted, index, wanted) for index, wanted in in_order}
+        return _located(admitted, tuple([records[index] for index in sorted(records)]), (), fresh=True)
 
     async def _existing(self, admitted: Admitted, place: int, wanted: Wanted) -> KeyRecord:
         record = await self._read(admitted, wanted)

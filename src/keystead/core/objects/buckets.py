@@ -12,13 +12,14 @@ from msgspec.structs import replace
 from keystead.core.encoding import StrictCodec
 from keystead.core.identities.sealing_keys import SealingKeys
 from keystead.core.objects.documents import document, parse_document
+from keystead.core.policy.evaluation import STORAGE_KEY_ALIAS
 from keystead.core.ports import Randomness
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.identifiers import AccountId, Region, alias_arn, is_key_id, key_arn, parse_arn
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import NONCE, seal, unseal
 
-DEFAULT_KEY: Final = "alias/aws/s3"
+DEFAULT_KEY: Final = STORAGE_KEY_ALIAS
 """Alias of the key that the storage service makes when an account first needs one."""
 _FIRST: Final = b"\x01"
 """Format of a record under the key of generation 1, which is the only one of version 0.2."""

@@ -9,7 +9,7 @@ import msgspec
 
 from keystead.core.keys.metadata import PENDING, KeyMetadata
 from keystead.core.keys.record import ALIASES, TAGS, KeyRecord, OpenedKey
-from keystead.core.operations.references import AliasNamed, KeyNamed, Reference, verify_reference
+from keystead.core.operations.references import AliasNamed, KeyNamed, Reference, is_in_account, verify_reference
 from keystead.errors import AliasMoved, RecordError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region, is_key_id
 
@@ -51,6 +51,13 @@ class Keys(msgspec.Struct, frozen=True, gc=False):
     """The records of these keys, in this order. Empty for operations on no key."""
 
     wanted: tuple[Wanted, ...] = ()
+
+    def list_own_first(self, account: str) -> list[tuple[int, Wanted]]:
+        """Return the wanted records with their indexes, in the order in which missing keys must be reported.
+
+        If the account's own keys came last, the error about one of them would reveal that the other key exists.
+        """
+        return sorted(enumerate(self.wanted), key=lambda entry: not is_in_account(entry[1].reference, account))
 
 
 class EachKey(msgspec.Struct, frozen=True, gc=False):

@@ -25,10 +25,10 @@ from keystead.core.operations.lookup import Keys, Lookup, verify_lookup
 from keystead.core.operations.preconditions import dry_run_succeeded
 from keystead.core.operations.quotas import QuotaOf
 from keystead.core.operations.recipients import recipient_of
-from keystead.core.operations.references import CiphertextNamed, Reference, reported_as
+from keystead.core.operations.references import CiphertextNamed, Reference, is_in_account, reported_as
 from keystead.core.operations.required_permissions import RequiredPermission, RequiredPermissionsOf
-from keystead.core.operations.signers import require_signature
-from keystead.core.policy.decision import AccessDenied
+from keystead.core.operations.signers import require_signature, require_signed_after_alias
+from keystead.core.policy.decision import AccessDenied, unknown_resource
 from keystead.core.policy.named_principals import Rename
 from keystead.core.policy.request import RequestContext
 from keystead.core.protocols.aws_json.constraints import body_limit
@@ -86,6 +86,9 @@ class Operation:
     other_region: "OtherRegionPart | None" = None
     """The part of the other region in a multi-Region operation. The regions alternate until one answers."""
 
+    first_action: str = ""
+    """For an operation that consists of others: the action that the first of these needs on the key."""
+
     is_permit: bool = False
     """Whether a module's answer only permits the front end to get that for the client elsewhere."""
 
@@ -137,8 +140,17 @@ class Operation:
 
     def not_found_error(self, request: Shape, caller: StandingClaims, place: int, reference: Reference) -> ServiceError:
         """Return the error for a request whose key at this index does not exist."""
-        needed = [permission.action for permission in self.permissions(request) if permission.key == place]
-        return reference.not_found_error(caller, needed[0] if needed else f"{SERVICE}:{self.name}")
+        actions = {permission.key: permission.action for permission in reversed(self.permissions(request))}
+        lookup = self.lookup(request, AccountId(caller.account), caller.proven_to)
+        if isinstance(lookup, Keys):
+            foreign = [
+                actions[index]
+                for index, wanted in enumerate(lookup.wanted)
+                if index in actions and not is_in_account(wanted.reference, caller.account)
+            ]
+            if len(foreign) > 1:  # naming the key that failed would reveal that the other one exists
+                return unknown_resource(caller.principal, " or ".join(foreign))
+        return reference.not_found_error(caller, actions.get(place) or self.first_action or f"{SERVICE}:{self.name}")
 
     @property
     def mutates(self) -> bool:
@@ -190,19 +202,7 @@ def permitted(
     Verifies that the keys are the requested ones, then authorizes the caller, then checks the key states. In this
     order, because a caller without permission must not learn the state of a key. Raises as ``perform_unrecorded`` does.
     """
-    claims = context.claims
-    lookup = operation.lookup(request, context.account, context.region)
-    authorization = AuthorizationRequest(
-        operation,
-        lookup,
-        keys,
-        operation.permissions(request),
-        claims.principal,
-        claims.account,
-        claims.region,
-        claims.attached,
-        claims.account_policies,
-    )
+    authorization = _build_authorization_request(operation, context, request, keys)
 
     def accesses() -> tuple[ResourceAccess, ...]:
         return tuple(
@@ -212,9 +212,48 @@ def permitted(
             ]
         )
 
-    if not (_is_cacheable(request) and context.authorizer.was_allowed(context, authorization, accesses)):
-        return _authorized(operation, context, request, authorization)
+    if _is_cacheable(request) and context.authorizer.was_allowed(context, authorization, accesses):
+        return context
+    context = _authorized(operation, context, request, authorization)
+    if operation.mutates and operation.states is not None:  # one that consists of others may change nothing
+        require_signed_after_alias(context, authorization.lookup, keys)
     return context
+
+
+def _build_authorization_request(
+    operation: Operation, context: OperationContext, request: Shape, keys: tuple[OpenedKey, ...]
+) -> AuthorizationRequest:
+    claims = context.claims
+    return AuthorizationRequest(
+        operation,
+        operation.lookup(request, context.account, context.region),
+        keys,
+        operation.permissions(request),
+        claims.principal,
+        claims.account,
+        claims.region,
+        claims.attached,
+        claims.account_policies,
+    )
+
+
+def is_hidden(
+    operation: Operation, context: OperationContext, request: Shape, keys: tuple[OpenedKey, ...], index: int
+) -> bool:
+    """Whether the key at this index belongs to another account, and the caller must not learn that it exists."""
+    metadata = keys[index].metadata
+    if metadata.account == context.account:
+        return False
+    if not operation.cross_account or is_gone(metadata, context.now):
+        return True
+    authorization = _build_authorization_request(operation, context, request, keys)
+    try:
+        for permission in authorization.permissions:
+            if permission.key == index:
+                context.authorizer.authorize(context, _access(operation, context, request, authorization, permission))
+    except AccessDenied as denied:
+        return denied.hides_resource
+    return False
 
 
 def _is_cacheable(request: Shape) -> bool:
@@ -288,6 +327,11 @@ def _require_accessible(
     operation: Operation, context: OperationContext, request: Shape, lookup: Keys, keys: tuple[OpenedKey, ...]
 ) -> None:
     """Refuse a key that no longer exists, or that belongs to another account unless the operation allows that."""
+    if len(keys) > 1:
+        # A front end reports a missing key before any check of the other key, so a hidden one must come first too.
+        for index, wanted in enumerate(lookup.wanted):
+            if is_hidden(operation, context, request, keys, index):
+                raise operation.not_found_error(request, context.claims, index, wanted.reference)
     for place, key in enumerate(keys):
         ended = not operation.allows_shredded_keys and is_gone(key.metadata, context.now)
         if ended or not (operation.cross_account or key.metadata.account == context.account):

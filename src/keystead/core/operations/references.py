@@ -97,6 +97,11 @@ class CiphertextNamed(msgspec.Struct, frozen=True, gc=False):
 Reference: TypeAlias = KeyNamed | AliasNamed | CiphertextNamed
 
 
+def is_in_account(reference: Reference, account: str) -> bool:
+    """Whether the reference can only name a key of this account. The id in a ciphertext can name any account's."""
+    return not isinstance(reference, CiphertextNamed) and reference.account == account
+
+
 def reported_as(reference: Reference, key: OpenedKey) -> Reference:
     """Return the reference to use in errors: the one in the request if it refers to the key."""
     named = reference.given if isinstance(reference, CiphertextNamed) else None

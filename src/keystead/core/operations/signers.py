@@ -8,7 +8,8 @@ from collections.abc import Iterable
 from keystead.core.keys.metadata import MOST_SIGNERS
 from keystead.core.keys.record import OpenedKey
 from keystead.core.operations.context import AdmittedPolicy, OperationContext
-from keystead.core.operations.references import AliasNamed, any_reference
+from keystead.core.operations.lookup import Keys, Lookup
+from keystead.core.operations.references import AliasNamed, any_reference, existing_alias
 from keystead.core.policy.decision import THIS
 from keystead.core.policy.malformed import malformed
 from keystead.errors import ServiceError
@@ -26,6 +27,27 @@ def require_signature(context: OperationContext, keys: Iterable[OpenedKey]) -> N
                 f"User: {context.claims.principal} is not authorized to perform: {context.claims.action}"
                 f"{f' on resource: {key.metadata.arn}' if is_own else THIS} because the key demands that one of its "
                 "signers signs the request with AWS Signature Version 4A",
+            )
+
+
+def require_signed_after_alias(context: OperationContext, lookup: Lookup, keys: Iterable[OpenedKey]) -> None:
+    """Raise ThrottlingException if a change names a key with signers by an alias that is newer than the signature.
+
+    Only the key that had the alias before remembers the request. Without this check, the same bytes would change each
+    key that gets the alias within the next five minutes.
+    """
+    signed = context.claims.signed
+    if signed is None or not isinstance(lookup, Keys):
+        return
+    for wanted, key in zip(lookup.wanted, keys, strict=True):
+        reference = wanted.reference
+        if not key.metadata.signers or not isinstance(reference, AliasNamed):
+            continue
+        if signed.signed_at <= existing_alias(key, reference.alias).updated:
+            raise ServiceError(
+                "ThrottlingException",
+                f"The request was not signed after {reference.alias} began to point to this key. Sign it again. "
+                "If this error persists, check the client's clock.",
             )
 
 

@@ -400,6 +400,7 @@ _ROWS: Final = (
         lookup=designation.want_for_encrypt,
         permissions=authorization.of_parts,
         handler=partial(designation.encrypt_under, _ENCRYPT, _DESIGNATE),
+        first_action="kms:Encrypt",
         effect="change",
         states=None,
         cross_account=True,

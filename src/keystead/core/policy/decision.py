@@ -93,6 +93,11 @@ class AccessDenied(ServiceError):
         where = THIS if self._reason is _UNKNOWN else _resource_text(request)
         super().__init__("AccessDeniedException", _message(request.principal.arn, request.action, where, self._reason))
 
+    @property
+    def hides_resource(self) -> bool:
+        """Whether the caller must not learn that the resource exists."""
+        return self._reason is _UNKNOWN
+
     def of_ciphertext(self) -> ServiceError:
         """Return the error for a key named by a ciphertext alone: without its ARN if it is another account's."""
         request = self._request

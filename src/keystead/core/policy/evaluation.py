@@ -9,6 +9,7 @@ must.
 to another account.
 
 4. A permissions boundary and a session policy, if any, must allow it, unless the key policy names this very principal.
+They need not allow the storage service to use the account's default key for objects.
 
 5. The account's service control policies, if any, must always allow it. What concerns the whole service needs one that
 allows it by name.
@@ -48,6 +49,9 @@ IDENTITY_ONLY: Final = frozenset(
 """Actions that key policies do not apply to."""
 DESCRIBE_DOMAIN: Final = "keystead:DescribeDomain"
 """The action that accounts have only if operators give it to them (ADR 0066)."""
+STORAGE_KEY_ALIAS: Final = "alias/aws/s3"
+"""The alias of an account's default key for objects."""
+_BUCKET_POLICY_ACTIONS: Final = frozenset({"s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"})
 
 _NOT, _ACCOUNT, _, _DIRECT = PrincipalMatch  # faster than reading enum members
 _IDENTITY: Final = PolicyKind.IDENTITY
@@ -117,6 +121,9 @@ def evaluate_bucket(
     Raises:
         ServiceError: as ``evaluate`` does.
     """
+    is_owners_root = not request.principal.direct and request.principal.account == request.resource_account
+    if is_owners_root and request.action in _BUCKET_POLICY_ACTIONS:
+        bucket_policy = None  # as in Amazon S3: a policy that locks everybody out can still be replaced
     selected = None if bucket_policy is None else bucket_policy.select(request.action, budget)
     denied = None if selected is None else selected.denies.match(request, budget, _ACCOUNT)[1]
     denied = denied or _denied(request, identity, budget)
@@ -176,7 +183,24 @@ def _on_key(
         return decision.ImplicitDeny(PolicyKind.KEY)
     if named is _ACCOUNT or request.principal.account != request.resource_account:
         return _with_identity(request, identity, (reason,), budget)
-    return _within(_ALWAYS if named is _DIRECT else _LIMITS, request, identity, (reason,), budget)
+    result = _within(_ALWAYS if named is _DIRECT else _LIMITS, request, identity, (reason,), budget)
+    if isinstance(result, decision.ImplicitDeny) and _is_storage_key_use(request):
+        return _within(_ALWAYS, request, identity, (reason,), budget)
+    return result
+
+
+def _is_storage_key_use(request: EvaluationRequest) -> bool:
+    """Whether the storage service uses the account's default key for objects, on behalf of the caller.
+
+    The caller's policies have allowed the request for the object by then. On AWS, such a bucket needs no KMS
+    permission.
+    """
+    # Reading condition keys makes the module's cached decision depend on them, so a direct request cannot reuse it.
+    context = request.context
+    if context.get("aws:viaawsservice", ()) != "true":
+        return False
+    aliases = context.get("kms:resourcealiases", ())
+    return STORAGE_KEY_ALIAS in ((aliases,) if isinstance(aliases, str) else aliases)
 
 
 def _by_grant(

@@ -68,6 +68,20 @@ def principals_in(text: str) -> frozenset[str]:
         return _NOBODY
 
 
+def hide_foreign_ids(policy: str, existing: Mapping[str, str], account: str) -> dict[str, str]:
+    """Return ``existing`` without the principals of other accounts that the policy names by unique id.
+
+    Responses show stored policies with ARNs. If a new policy of ``account`` could contain any unique id, that account
+    could translate the ids in its events to the names of other accounts' users and roles.
+    """
+    named = principals_in(policy)
+    return {
+        arn: unique_id
+        for arn, unique_id in existing.items()
+        if arn == unique_id or unique_id not in named or arn.split(":")[4:5] == [account]
+    }
+
+
 def require_existing_principals(policy: CompiledPolicy, existing: Mapping[str, str]) -> None:
     """Raise MalformedPolicyDocumentException unless all principals in the policy exist, by either name."""
     names = frozenset([*existing, *existing.values()])

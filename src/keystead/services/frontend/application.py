@@ -20,6 +20,7 @@ from keystead.services.frontend.stages.named import with_arns, with_named
 from keystead.services.frontend.stages.other_region import OtherRegion
 from keystead.services.frontend.stages.received import received
 from keystead.services.frontend.stages.rendered import INTERNAL, public_error, rendered, rendered_error
+from keystead.services.frontend.stages.signed_aliases import wait_for_next_signature_time
 from keystead.transport.http import cross_origin, health
 from keystead.transport.http.messages import Client, HttpRequest, HttpResponse
 from keystead.transport.replies import in_task, start
@@ -105,6 +106,7 @@ class Application:
             executed = await self._other_region.complete(signed, admitted, executed)
         if admitted.operation.is_permit:
             executed = await self._permitted_stage(admitted).complete(admitted, executed)
+        await wait_for_next_signature_time(admitted, executed)
         return await with_arns(signed, admitted, executed, self._authentication)
 
     def _fail(

@@ -109,7 +109,7 @@ def test_ciphertexts_of_missing_keys_look_like_denied_ones() -> None:
         service.decrypt(ciphertext)
     with refused("AccessDeniedException", _unknown("ReEncryptFrom", what)):
         service.call("ReEncrypt", ciphertext_blob=ciphertext, destination_key_id=key_id)
-    with refused("AccessDeniedException", _unknown("ReEncryptTo", "this resource")):
+    with refused("AccessDeniedException", _unknown("ReEncryptFrom or kms:ReEncryptTo", "this resource")):
         missing = f"{ARN}:{OTHER_ACCOUNT}:key/{UUID}"
         service.call("ReEncrypt", ciphertext_blob=service.encrypt(key_id), destination_key_id=missing)
 

@@ -280,6 +280,56 @@ def test_an_owner_who_repeats_a_change_within_a_second_is_told_to_sign_again(cap
     assert captured.ask("DisableKey", members, OWNER).code == ""
 
 
+ALIAS_CHANGES = {
+    "DeleteAlias": {"AliasName": "alias/owned"},
+    "Keystead.CreateKey": {"KeyId": "owned"},
+}
+
+
+@pytest.mark.parametrize("action", ALIAS_CHANGES)
+@pytest.mark.parametrize(
+    ("client_ahead_ms", "pause_ms"), [(0, 0), (0, 5000), (120_000, 0), (120_000, 5000)], ids=lambda value: f"{value}ms"
+)
+def test_a_signed_change_does_not_follow_its_alias_to_another_key(
+    captured: Captured, action: str, client_ahead_ms: int, pause_ms: int
+) -> None:
+    clock, front_end = captured.domain.clock, captured.front_end
+    next_key = captured.create(Policy=captured.policy)
+    clock.time += 1000
+
+    def sign(operation: str, members: dict[str, Any]) -> tuple[str, bytes, bytes]:
+        body = json.dumps(members).encode()
+        return operation, body, OWNER.sign(operation, sha256(body), clock.now() + client_ahead_ms, REGION)
+
+    def send(request: tuple[str, bytes, bytes], key: KeyId) -> str:
+        operation, body, signature = request
+        proof = front_end.prover.prove(front_end.claims(operation, body), signature)
+        (outcome,) = front_end.submit(Item(proof, body, (front_end.records[key],)))
+        return outcome.code
+
+    recorded = sign(action, ALIAS_CHANGES[action])
+    assert send(recorded, captured.key) == ""
+    clock.time += pause_ms
+    assert send(sign("CreateAlias", {"AliasName": "alias/owned", "TargetKeyId": next_key}), next_key) == ""
+    assert send(recorded, next_key) == "ThrottlingException"
+    clock.time += 1000
+    assert send(sign(action, ALIAS_CHANGES[action]), next_key) == ""
+
+
+@pytest.mark.parametrize("signers", [(), (STRANGER,), (OWNER, STRANGER)], ids=["none", "another", "one more"])
+def test_a_name_that_was_taken_first_does_not_drop_the_requested_signers(
+    captured: Captured, signers: tuple[Signer, ...]
+) -> None:
+    front_end, creator = captured.front_end, STRANGER if signers else None
+    taken = front_end.answer("Keystead.CreateKey", {"KeyId": "payroll", "Policy": policy_of(*signers)}, signer=creator)
+    record = front_end.records[KeyId(taken["KeyId"].rpartition("/")[2])]
+    captured.domain.clock.time += 1000
+    body = json.dumps({"KeyId": "payroll", "Policy": policy_of(OWNER)}).encode()
+    outcome = front_end.single("Keystead.CreateKey", body, record, signer=OWNER)
+    expected = "AccessDeniedException" if signers == (STRANGER,) else "AlreadyExistsException"
+    assert (outcome.code, outcome.change) == (expected, None)
+
+
 def mirrored(signature: bytes) -> bytes:
     """Return the other signature that verifies for the same request."""
     found = CODEC.decode(signature)

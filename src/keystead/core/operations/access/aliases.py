@@ -5,6 +5,8 @@ A key's own attachment lists its aliases and is authoritative. The repository's 
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from keystead.core.keys.attachments import KeyAlias, read_aliases, write_aliases
 from keystead.core.keys.record import ALIASES, AliasChange, Change, KeyChange, OpenedKey
 from keystead.core.keys.specs import Kind, kind
@@ -59,7 +61,7 @@ def create_alias(
     name = AliasName(request.alias_name)
     if references.alias_of(key, name) is not None:
         raise already_exists(AliasChange(context.account, context.region, name, None, None))
-    aliases = _add(key, KeyAlias(name, context.now, context.now))
+    aliases = _add(key, new_alias(context, name))
     change = AliasChange(context.account, context.region, name, key.metadata.key_id, None)
     return OperationResult(None, Change((_change_aliases(context, key, aliases),), (change,)))
 
@@ -75,7 +77,7 @@ def update_alias(
             "Alias must be updated to a key of the same type (symmetric, asymmetric or HMAC) and the same key usage.",
         )
     name = AliasName(request.alias_name)
-    moved = KeyAlias(name, references.existing_alias(current, name).created, context.now)
+    moved = replace(new_alias(context, name), created=references.existing_alias(current, name).created)
     change = AliasChange(context.account, context.region, name, target.metadata.key_id, current.metadata.key_id)
     if current.metadata.key_id == target.metadata.key_id:
         return OperationResult(
@@ -93,6 +95,14 @@ def delete_alias(
     name = AliasName(request.alias_name)
     change = AliasChange(context.account, context.region, name, None, key.metadata.key_id)
     return OperationResult(None, Change((_change_aliases(context, key, _remove(key, name)),), (change,)))
+
+
+def new_alias(context: OperationContext, name: AliasName) -> KeyAlias:
+    """Return the alias as this request stores it."""
+    # Signatures are compared with `updated` (`require_signed_after_alias`). If the client's clock is ahead of the
+    # module's, its earlier requests would otherwise look newer than the alias.
+    signed = context.claims.signed
+    return KeyAlias(name, context.now, context.now if signed is None else max(context.now, signed.signed_at))
 
 
 def already_exists(change: AliasChange) -> ServiceError:

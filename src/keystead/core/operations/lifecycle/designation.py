@@ -10,11 +10,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.core.keys.attachments import KeyAlias, write_aliases
+from keystead.core.keys.attachments import write_aliases
 from keystead.core.keys.metadata import EXTERNAL, KeyMetadata, KeyVersion
 from keystead.core.keys.next_state import NOTHING, write_metadata
-from keystead.core.keys.record import ALIASES, AliasChange, Change, KeyChange, OpenedKey
-from keystead.core.operations.access.aliases import require_not_reserved
+from keystead.core.keys.record import ALIASES, POLICY, AliasChange, Change, KeyChange, OpenedKey
+from keystead.core.operations.access.aliases import new_alias, require_not_reserved
+from keystead.core.operations.access.policies import acceptable_policy
 from keystead.core.operations.context import OperationContext, OperationResult, changed_key
 from keystead.core.operations.lifecycle.last_usage import with_last_use
 from keystead.core.operations.lifecycle.rotation import rotated
@@ -22,6 +23,7 @@ from keystead.core.operations.lookup import KeyIfAny, Keys, Wanted
 from keystead.core.operations.operation import Operation, perform_unrecorded
 from keystead.core.operations.preconditions import invalid, null_at
 from keystead.core.operations.references import ALIAS, AliasNamed, any_reference, of_name
+from keystead.core.policy.document import parse
 from keystead.core.protocols.aws_json import extension
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.aws_json.shapes import CreateAliasRequest, CreateKeyRequest, EncryptRequest
@@ -83,6 +85,8 @@ def create_named(
         material = NewMaterial(key_id=alias, key_material_id=request.key_material_id)
         # First, so that a caller without permission learns nothing of the key.
         change = _change_of(perform_unrecorded(rotate, context, material, keys))
+        if request.policy is not None:
+            _require_same_policy(context, keys[0], request.policy, alias)
         if request.key_material_id in material_names(metadata.newest):  # the answer to an earlier request was lost
             return OperationResult(_named(metadata))
         if request.key_material_id and _has_material(metadata, request.key_material_id):
@@ -92,6 +96,21 @@ def create_named(
     plain = CreateKeyRequest(description=request.description, policy=request.policy)
     made = create_with_alias(create, check_alias, context, plain, alias, request.key_material_id or "")
     return OperationResult(_named(changed_key(context, made).metadata), made)
+
+
+def _require_same_policy(context: OperationContext, key: OpenedKey, policy: str, alias: AliasName) -> None:
+    """Raise AlreadyExistsException unless the key has this policy, and the signers that the policy names.
+
+    Another user may have taken the name first. The caller would then encrypt under a key that this user controls.
+    """
+    requested = acceptable_policy(context, key, policy, bypass=True)
+    # Parsed policies are compared, so that white space and the order of JSON members do not matter.
+    if requested.signers != key.metadata.signers or parse(requested.text) != parse(key.attachment(POLICY)):
+        raise ServiceError(
+            "AlreadyExistsException",
+            f"{alias} is the name of {key.metadata.arn}, whose policy or signers differ from those in the request. "
+            "Choose another name, or omit Policy to create new material for that key.",
+        )
 
 
 def create_with_alias(
@@ -128,7 +147,7 @@ def create_with_alias(
         check_alias, context, CreateAliasRequest(alias_name=alias, target_key_id=metadata.key_id), (subject,)
     )
     index = AliasChange(context.account, context.region, alias, metadata.key_id, None)
-    return Change((written(**{ALIASES: write_aliases((KeyAlias(alias, context.now, context.now),))}),), (index,))
+    return Change((written(**{ALIASES: write_aliases((new_alias(context, alias),))}),), (index,))
 
 
 def want_for_encrypt(request: extension.DesignatedEncryptRequest, account: AccountId, region: Region) -> Keys:

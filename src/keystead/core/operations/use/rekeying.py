@@ -10,7 +10,7 @@ from keystead.core.operations.context import OperationContext, OperationResult, 
 from keystead.core.operations.lifecycle.designation import create_with_alias
 from keystead.core.operations.lifecycle.last_usage import with_last_use
 from keystead.core.operations.lookup import EachKey, Keys, Wanted
-from keystead.core.operations.operation import Operation, perform_unrecorded
+from keystead.core.operations.operation import Operation, is_hidden, perform_unrecorded
 from keystead.core.operations.references import AliasNamed, any_reference, of_name
 from keystead.core.operations.required_permissions import RequiredPermission, RequiredPermissions
 from keystead.core.operations.use.encryption import DecryptionSource, want_source
@@ -70,6 +70,8 @@ def rekey(
     """
     wanted = want_keys(request, context.account, context.region).wanted
     old, new = (next((key for key in keys if want.reference.names(key)), None) for want in (wanted[0], wanted[-1]))
+    if old is not None and new is not None and is_hidden(reencrypt, context, _reencryption(request), (old, new), 1):
+        new = None  # otherwise the permissions and conditions on the old key would reveal it
     leaving = CiphertextRelease(
         key_id=request.old_key_id,
         ciphertext_blob=request.ciphertext_blob,

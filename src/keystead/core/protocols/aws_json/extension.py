@@ -263,7 +263,7 @@ class CreateNamedKeyRequest(Shape, frozen=True, kw_only=True):
     key_material_id: MaterialName | None = None
     description: shapes.DescriptionType | None = None
     policy: shapes.PolicyType | None = None
-    """Like the description, only for a new key."""
+    """For a new key. An existing key must have the same policy."""
 
 
 class CreateNamedKeyResponse(Shape, frozen=True, kw_only=True):
@@ -665,6 +665,7 @@ class LookupEventsResponse(Shape, frozen=True, kw_only=True):
 
 _COMMON_ERRORS: Final = frozenset({"NotFoundException", "InvalidArnException", "KMSInternalException"})
 _ERRORS: Final[Mapping[str, frozenset[str]]] = {
+    CREATE_KEY: _COMMON_ERRORS | {"AlreadyExistsException"},
     DESCRIBE_DOMAIN: frozenset({"KMSInternalException"}),
     LOOKUP_EVENTS: frozenset({"InvalidNextTokenException", "InvalidTimeRangeException", "KMSInternalException"}),
     SEARCH_KEYS: frozenset({"InvalidMarkerException", "KMSInternalException"}),

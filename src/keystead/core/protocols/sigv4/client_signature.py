@@ -52,6 +52,8 @@ class VerifiedSignature(msgspec.Struct, frozen=True, gc=False):
     region: str
     expires: int
     """When no module of any host accepts the signature any more, in milliseconds since the epoch."""
+    signed_at: int
+    """The ``X-Amz-Date`` of the request in milliseconds: a whole second, by the client's clock."""
 
 
 def signature_of(claim: Claimed, public: bytes) -> ClientSignature:
@@ -95,6 +97,7 @@ def verified(signature: ClientSignature, body_digest: bytes, now: int) -> Verifi
         action=action_of(headers["x-amz-target"].decode("latin-1")),
         region=region,
         expires=signed + 2 * WINDOW,  # clocks of hosts that serve may differ by that much
+        signed_at=signed,
     )
 
 

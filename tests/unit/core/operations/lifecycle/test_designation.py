@@ -1,10 +1,12 @@
 """Callers name the key material that is to encrypt: the newest is served, older ones are refused."""
 
+import json
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.operations.lifecycle.designation import SUPERSEDED
 from keystead.core.protocols.aws_json import extension
 from keystead.core.protocols.aws_json.extension import CREATE_KEY, ENCRYPT
@@ -174,3 +176,17 @@ def test_names_of_key_material_do_not_look_like_its_ids(service: SimulatedServic
     """They could be those of other material."""
     with refused("ValidationException"):
         create(service, key_material_id="0" * 64)
+
+
+def test_an_existing_key_must_have_the_policy_that_the_request_supplies() -> None:
+    service = SimulatedService(policies=PolicyAuthorizer())
+    statement = {"Effect": "Allow", "Principal": {"AWS": ACCOUNT}, "Action": "kms:*", "Resource": "*"}
+    policy = {"Version": "2012-10-17", "Statement": [statement]}
+    stricter = policy | {"Statement": [statement, statement | {"Effect": "Deny", "Action": "kms:Decrypt"}]}
+    first = service.call(CREATE_KEY, key_id="payments", key_material_id="one", policy=json.dumps(policy))
+    for material in ("one", "two"):  # a repeated request, and one for new material
+        with refused("AlreadyExistsException"):
+            service.call(CREATE_KEY, key_id="payments", key_material_id=material, policy=json.dumps(stricter))
+    reformatted = json.dumps(policy, indent=4, sort_keys=True)
+    assert service.call(CREATE_KEY, key_id="payments", key_material_id="two", policy=reformatted).key_id == first.key_id
+    assert service.call(CREATE_KEY, key_id="payments", key_material_id="three").key_id == first.key_id

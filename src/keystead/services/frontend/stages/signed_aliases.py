@@ -1,0 +1,23 @@
+"""Delays the response to a signed change of an alias, so that the client's next request is newer than the alias.
+
+Modules refuse a signed change that names a key by an alias unless it was signed after that alias was set
+(``spec/signed-requests.md``, section 5). Signatures have the time in whole seconds. So a client that creates an alias
+and uses it at once would be refused. Security does not depend on this delay.
+"""
+
+import asyncio
+from typing import Final
+
+from keystead.core.protocols.proof import WITH_SIGNATURE
+from keystead.key_requests.admission import Admitted
+from keystead.key_requests.execution import Executed
+
+SIGNATURE_TIME_RESOLUTION_SECONDS: Final = 1.0
+
+
+async def wait_for_next_signature_time(admitted: Admitted, executed: Executed) -> None:
+    """Wait for a second if the request was signed with Signature Version 4A and has pointed an alias to a key."""
+    change = executed.outcome.change
+    is_signed = admitted.authenticated.proof[0] == WITH_SIGNATURE
+    if is_signed and change is not None and any(alias.target is not None for alias in change.aliases):
+        await asyncio.sleep(SIGNATURE_TIME_RESOLUTION_SECONDS)

@@ -1,0 +1,72 @@
+"""A session policy or permissions boundary that names only S3 lets the storage service use ``alias/aws/s3``."""
+
+import json
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from keystead.core.objects.buckets import DEFAULT_KEY, Bucket
+from keystead.core.objects.key_requests import default_key_policy, via
+from keystead.core.operations.authorizer import PolicyAuthorizer
+from keystead.core.protocols.aws_json.extension import CREATE_KEY, CreateNamedKeyRequest
+from keystead.core.protocols.aws_json.shapes import GenerateDataKeyRequest
+from keystead.core.protocols.proof import VIA_SERVICE, AttachedClaims
+from tests.simulators.operations import ACCOUNT, REGION, SimulatedService, refused
+
+FORWARDED = {"chain": (bytes(32),), "context": {VIA_SERVICE: via(REGION)}}
+DEFAULT_POLICY = default_key_policy(Bucket(name="bucket", account=ACCOUNT, region=REGION, created=1))
+S3_ONLY = {"Effect": "Allow", "Action": "s3:*", "Resource": "*"}
+
+
+def build_policy(*statements: dict[str, Any]) -> str:
+    """Return the text of a policy."""
+    return json.dumps({"Version": "2012-10-17", "Statement": statements})
+
+
+def create_service(name: str = DEFAULT_KEY, policy: str = DEFAULT_POLICY) -> SimulatedService:
+    """Return a service in which the storage service has created a key of this name."""
+    service = SimulatedService(policies=PolicyAuthorizer())
+    request = CreateNamedKeyRequest(key_id=name.removeprefix("alias/"), policy=policy)
+    service.answer(CREATE_KEY, request, replace(service.claims(CREATE_KEY), **FORWARDED))
+    return service
+
+
+def generate_data_key(service: SimulatedService, kind: str, limit: str, key: str = DEFAULT_KEY, **claims: Any) -> None:
+    """Request a data key as a user whom a policy of this kind limits."""
+    attached = AttachedClaims(
+        "AIDAEXAMPLEEXAMPLE222", "", (), limit if kind == "boundary" else "", (limit,) if kind == "session" else ()
+    )
+    caller = replace(
+        service.claims("GenerateDataKey"),
+        principal=f"arn:aws:iam::{ACCOUNT}:user/alice",
+        attached=attached,
+        account_policies=(limit,) if kind == "account" else (),
+        **claims,
+    )
+    service.answer("GenerateDataKey", GenerateDataKeyRequest(key_id=key, key_spec="AES_256"), caller)
+
+
+@pytest.mark.parametrize("kind", ["boundary", "session"])
+def test_only_the_storage_service_is_exempt_even_if_the_key_policy_names_everyone(kind: str) -> None:
+    everyone = build_policy({"Effect": "Allow", "Principal": "*", "Action": "kms:*", "Resource": "*"})
+    for policy in (DEFAULT_POLICY, everyone):
+        service = create_service(policy=policy)
+        for _ in range(3):  # the first use changes the key's record; the second decision is cached
+            generate_data_key(service, kind, build_policy(S3_ONLY), **FORWARDED)
+        with refused("AccessDeniedException"):
+            generate_data_key(service, kind, build_policy(S3_ONLY))
+
+
+@pytest.mark.parametrize("kind", ["boundary", "session"])
+def test_other_keys_and_explicit_denies_are_not_exempt(kind: str) -> None:
+    with refused("AccessDeniedException"):
+        generate_data_key(create_service("alias/own"), kind, build_policy(S3_ONLY), "alias/own", **FORWARDED)
+    denying = build_policy(S3_ONLY, {"Effect": "Deny", "Action": "kms:*", "Resource": "*"})
+    with refused("AccessDeniedException"):
+        generate_data_key(create_service(), kind, denying, **FORWARDED)
+
+
+def test_a_service_control_policy_must_still_allow_the_key() -> None:
+    with refused("AccessDeniedException"):
+        generate_data_key(create_service(), "account", build_policy(S3_ONLY), **FORWARDED)
