@@ -292,6 +292,29 @@ def test_what_a_shredded_key_left_behind_is_in_no_backups_way(rotated: Rotated, 
     assert find_losses(older, rotated.data) == []
 
 
+def test_a_domain_key_rotation_loses_no_keys_in_a_restore(rotated: Rotated, tmp_path: Path) -> None:
+    """Neither a domain key that no record needs any more, nor one that was added after the backup, is a lost key."""
+    rotated.change(AddDomainKey())
+    rotated.keep("key", rotated.domain.state.newest, rotated.domain.state.newest)
+    backup = tmp_path / "keystead.backup"
+    take(rotated.data, backup, root_slots=False)
+    assert preview_restore(backup, tmp_path / "restored", rotated.data).lost == ()
+    rotated.change(AddDomainKey())
+    with closing(sqlite3.connect(rotated.data / "repository.sqlite")) as database, database:
+        database.execute("UPDATE key_tokens SET domain_key = ?, token = 'rewrapped'", (rotated.domain.state.newest,))
+    lost = preview_restore(backup, tmp_path / "restored", rotated.data).lost
+    assert lost == (f"version {rotated.domain.state.version} of the domain",)
+
+
+def test_key_material_that_was_added_after_the_backup_is_listed_as_lost(rotated: Rotated, tmp_path: Path) -> None:
+    rotated.keep("key", rotated.newest, rotated.newest)
+    take(rotated.data, tmp_path / "keystead.backup", root_slots=False)
+    with closing(sqlite3.connect(rotated.data / "repository.sqlite")) as database, database:
+        database.execute("INSERT INTO key_tokens VALUES ('key', 2, ?, 'token')", (rotated.newest,))
+    summary = preview_restore(tmp_path / "keystead.backup", tmp_path / "restored", rotated.data)
+    assert summary.lost == ("newer key material of key key",)
+
+
 def test_a_backup_in_which_the_domain_changed_is_copied_again(
     rotated: Rotated, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

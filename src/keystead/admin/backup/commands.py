@@ -33,9 +33,15 @@ _NAMED: Final = "keystead-[0-9]*T[0-9]*Z.backup"
 _MOST_NAMED: Final = 100
 """Lost keys that are listed; the others are counted."""
 _LOST_KEYS: Final = """
-    SELECT key_id FROM main.keys
-    WHERE NOT EXISTS (SELECT 1 FROM backup.keys AS kept WHERE kept.key_id = main.keys.key_id) ORDER BY key_id
+    SELECT 'key ' || key_id FROM main.keys WHERE key_id NOT IN (SELECT key_id FROM backup.keys)
+    UNION
+    SELECT 'newer key material of key ' || key_id FROM main.key_tokens AS token
+    WHERE key_id IN (SELECT key_id FROM backup.keys) AND NOT EXISTS (
+        SELECT 1 FROM backup.key_tokens AS kept WHERE kept.key_id = token.key_id AND kept.version = token.version
+    )
+    ORDER BY 1
 """
+"""Compares ids and versions only: a rewrap under another domain key changes the stored bytes, but not the key."""
 _SLOTS = (
     "it has no root slots: copy the root-slot files of each module beside its module.sealed before you start, or if "
     "they are lost, recover with a recovery member: keystead recovery begin"
@@ -137,10 +143,8 @@ def find_losses(manifest: Manifest, against: Path) -> list[str]:
             "use a newer backup: what is encrypted under these keys must stay unreadable",
         )
     versions = range(manifest.version + 1, state.version + 1)
-    newer = sorted(alive - set(manifest.domain_keys))
     return [
         *(f"version {version} of the domain" for version in versions),
-        *(f"keys that only domain key {key[:16]} decrypts" for key in newer),
         *(f"the region {region}, which has a backup of its own" for region in DataDirectory(against).further_regions()),
     ]
 
@@ -155,7 +159,7 @@ def _summarize(manifest: Manifest, directory: Path) -> BackupSummary:
 
 
 def _lost_keys(copy: Path, against: Path) -> list[str]:
-    """Return the keys that only the replaced directory has; raises OperatorError."""
+    """Return the keys and key material that only the replaced directory has; raises OperatorError."""
     backup = f"{(copy / REPOSITORY).as_uri()}?mode=ro"
     try:
         with TemporaryDirectory() as room:
@@ -167,7 +171,7 @@ def _lost_keys(copy: Path, against: Path) -> list[str]:
                 require_own_schema(connection)
                 connection.execute("ATTACH ? AS backup", (backup,))
                 found = connection.execute(_LOST_KEYS)
-                named = [f"key {key}" for (key,) in found.fetchmany(_MOST_NAMED)]
+                named = [loss for (loss,) in found.fetchmany(_MOST_NAMED)]
                 more = sum(1 for _ in found)
     except (sqlite3.Error, RepositoryUnavailable) as error:
         raise OperatorError(
