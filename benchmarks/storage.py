@@ -1,14 +1,17 @@
 """The storage service beside its bare object store, in one run: large objects, small ones, and memory."""
 
 import os
+import subprocess
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from statistics import median
 from time import perf_counter
 from typing import Any, Final, TypeAlias
 
 from benchmarks.report import Figure, Options
 from benchmarks.service import started
+from keystead.host.data_directory import OBJECT_STORE
 from tests.acceptance.test_storage_service import object_store
 
 MEBIBYTE: Final = 1024 * 1024
@@ -59,6 +62,12 @@ def measure(options: Options) -> list[Figure]:
             figures.append(
                 Figure(name=name, value=median([mine for mine, _ in rounds]), unit=unit, ratio=ratio, goal=goal)
             )
+        folder = service.data / OBJECT_STORE / "objects"
+        for name, unit, _, load in (loads[0], loads[2]):
+            rounds = [(_rate(load, own), _measure_unsynced(load, own, folder)) for _ in range(options.rounds)]
+            ratio = median([synced / unsynced for synced, unsynced in rounds])
+            value = median([synced for synced, _ in rounds])
+            figures.append(Figure(name=f"{name}, against no syncing", value=value, unit=unit, ratio=ratio))
         before = service.role("storage").memory_info().rss
         own.put_object(Bucket=BUCKET, Key="larger", Body=large * 16)
         _received(own, BUCKET, "larger")
@@ -72,6 +81,16 @@ def measure(options: Options) -> list[Figure]:
 def _rate(load: Callable[[Client], float], client: Client) -> float:
     began = perf_counter()
     return load(client) / (perf_counter() - began)
+
+
+def _measure_unsynced(load: Callable[[Client], float], client: Client, folder: Path) -> float:
+    """Return the rate of a load while the object store's writes do not wait for the disk."""
+    subprocess.run(["chattr", "-R", "-S", folder], check=True)
+    try:
+        return _rate(load, client)
+    finally:
+        subprocess.run(["chattr", "-R", "+S", folder], check=True)
+        subprocess.run(["sync", "--file-system", folder], check=True)  # or the next round would pay for this one
 
 
 def _repeated(number: int, call: Callable[[str], object]) -> float:

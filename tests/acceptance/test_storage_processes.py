@@ -7,6 +7,7 @@ import pytest
 
 from keystead.admin.backup.archive import unpack
 from keystead.host.data_directory import OBJECT_STORE
+from keystead.host.object_store import program
 from tests.acceptance.service import Service, keystead, running
 
 pytestmark = pytest.mark.slow
@@ -23,7 +24,10 @@ def object_store(service: Service) -> psutil.Process:
 
 
 def test_killed_processes_lose_no_object_and_leave_no_orphan(tmp_path: Path) -> None:
-    """The object store is started again after it was killed, and dies with ``keystead up``."""
+    """The object store is started again after it was killed, and dies with ``keystead up``.
+
+    A program that the operator supplies then reads the same objects.
+    """
     with running(tmp_path / "data", *OPTIONS) as service:
         client = service.s3(retries=PATIENT)
         client.create_bucket(Bucket="documents")
@@ -36,7 +40,10 @@ def test_killed_processes_lose_no_object_and_leave_no_orphan(tmp_path: Path) -> 
         assert object_store(service) in family
         service.process.kill()
         assert psutil.wait_procs(family, timeout=30)[1] == []
-    with running(tmp_path / "data", *OPTIONS) as service:
+    supplied = tmp_path / "weed"
+    supplied.symlink_to(program())
+    with running(tmp_path / "data", *OPTIONS, "--weed", str(supplied)) as service:
+        assert object_store(service).cmdline()[0] == str(supplied)
         client = service.s3(retries=PATIENT)
         found = [client.get_object(Bucket="documents", Key=name)["Body"].read() for name in ("first", "second")]
     assert found == [b"before", b"after"]

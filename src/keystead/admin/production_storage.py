@@ -36,7 +36,7 @@ def check(store: ObjectStoreAccess) -> None:
     parts = urlsplit(store.url)
     if parts.scheme not in {"http", "https"} or not parts.hostname:
         raise UsageError(f"{store.url} is not the URL of an object store", "write one such as https://s3.example")
-    object_store.program()  # its packages are there
+    object_store.require_packages()
     _read(store)
 
 

@@ -36,6 +36,8 @@ class UpOptions(Settings, frozen=True, kw_only=True):
     metrics_port: int | None = None
     storage_port: int | None = None
     """None if there is no storage service."""
+    weed: Path | None = None
+    """The operator's own build of SeaweedFS; None for that of the storage extra."""
     identity_port: int | None = None
     """None if there is no identity service."""
     devices: tuple[Path, ...] = ()
@@ -74,10 +76,12 @@ def _storage(data: Path, options: UpOptions, listeners: ExitStack, patience: flo
         return None
     from keystead.host import object_store  # noqa: PLC0415  # who has none shall not wait for it
 
-    object_store.program()
+    weed = object_store.choose_build(data, options.weed)
+    if weed.warning:
+        terminal.print_message(weed.warning)
     next_step = "choose another port with --storage-port"
     listener = listeners.enter_context(bind(options.host, options.storage_port, next_step, patience))
-    return Storage(listener.getsockname()[1], listener.fileno(), object_store.free_ports(data))
+    return Storage(listener.getsockname()[1], listener.fileno(), object_store.free_ports(data), weed)
 
 
 def _identity(options: UpOptions, listeners: ExitStack, patience: float) -> IdentityEndpoint | None:

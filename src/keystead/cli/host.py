@@ -236,6 +236,15 @@ def up(  # noqa: PLR0913, options of a command
     storage_port: Annotated[
         int, typer.Option(min=0, max=65535, help="The port of the storage service; 0 takes a free one.")
     ] = STORAGE_PORT,
+    weed: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE",
+            envvar="KEYSTEAD_WEED",
+            help="Your own build of SeaweedFS, the object store behind --storage.",
+            show_default="the one in the storage extra",
+        ),
+    ] = None,
     identity: Annotated[
         bool,
         typer.Option("--identity", help="Also run the identity service, the endpoint of AWS STS and AWS IAM."),
@@ -268,6 +277,7 @@ def up(  # noqa: PLR0913, options of a command
         events=events,
         metrics_port=metrics_port,
         storage_port=storage_port if storage else None,
+        weed=weed,
         identity_port=identity_port if identity else None,
         issuer_hosts=tuple(issuer_host or ()),
         devices=tuple(device or ()),

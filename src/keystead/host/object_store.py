@@ -3,6 +3,9 @@
 By default it serves everything to everybody, on a dozen ports. Here it listens on the loopback address alone. Its S3
 port answers only requests that are signed with one access key. On all others its parts speak to each other, over TLS
 with a certificate that nobody else has.
+
+It acknowledges writes without syncing them, and has no option that syncs data, index and names. So its folder has the
+file attribute that makes every write synchronous.
 """
 
 import asyncio
@@ -25,7 +28,9 @@ from keystead.host.endpoint import PAUSE, healthy, response
 from keystead.host.listener import bind
 from keystead.host.optional_packages import installation
 from keystead.host.plan import Role
+from keystead.host.synchronous_files import is_synchronous, make_synchronous
 from keystead.host.system import HostDisk
+from keystead.host.weed import WeedBuild, check_volumes, inspect_build
 from keystead.primitives.certificates import self_signed
 
 _MODULES: Final = ("aiohttp", "awscrt")
@@ -76,10 +81,22 @@ _GRACE: Final = 1.0
 
 
 def program() -> Path:
-    """Return the program; raises NotFoundError with the command that installs what the storage service needs."""
+    """Return the program of the storage extra; raises NotFoundError with the command that installs it."""
     found = Path(sysconfig.get_path("scripts")) / "weed"
     require_packages(is_complete=found.is_file())
     return found
+
+
+def choose_build(data: Path, supplied: Path | None) -> WeedBuild:
+    """Return the program that the operator supplied, or else that of the storage extra.
+
+    Raises OperatorError if it is missing, or cannot read the objects in this data directory.
+    """
+    if supplied is not None:
+        require_packages()
+    build = inspect_build(program() if supplied is None else supplied.absolute())
+    check_volumes(build, data / OBJECT_STORE / _OBJECTS)
+    return build
 
 
 def require_packages(*, is_complete: bool = True) -> None:
@@ -141,11 +158,11 @@ def free_ports(data: Path) -> tuple[int, ...]:
             return tuple([take(0) for _ in _PORTS])
 
 
-def prepare(ports: Sequence[int], now: int, randomness: Randomness) -> Role:
+def prepare(build: WeedBuild, ports: Sequence[int], now: int, randomness: Randomness) -> Role:
     """Write the configuration of the object store in this data directory, and return its role.
 
-    The first start creates the access key. ``now`` is in milliseconds since the epoch. Raises NotFoundError if the
-    program is missing.
+    The first start creates the access key. ``now`` is in milliseconds since the epoch. Raises OperatorError if the
+    stored files cannot be made synchronous.
     """
     disk = HostDisk(OBJECT_STORE)
     certificate, key = self_signed([_HOST], now)
@@ -157,14 +174,35 @@ def prepare(ports: Sequence[int], now: int, randomness: Randomness) -> Role:
     disk.write(_CHOSEN_PORTS, msgspec.json.encode(ports))
     for folder in (_OBJECTS, _LOG):
         (OBJECT_STORE / folder).mkdir(mode=0o700, exist_ok=True)
+    try:
+        make_synchronous(OBJECT_STORE / _OBJECTS)
+    except OSError as error:
+        raise OperatorError(
+            f"cannot make writes to {(OBJECT_STORE / _OBJECTS).absolute()} synchronous: {error.strerror}",
+            "check that this user owns the folder and all files in it",
+        ) from None
     return Role(
         name=OBJECT_STORE.name,
-        arguments=_command(ports),
+        arguments=(
+            build.path,
+            *(word for word in _arguments(ports) if word.split("=")[0] not in build.unknown_options),
+        ),
         log=(LOGS / f"{OBJECT_STORE.name}.log").absolute(),
         # Variables of the user could change its configuration, or make it report errors to somebody.
         environment={"HOME": str(OBJECT_STORE.absolute())},
         grace=_GRACE,
         remains=tuple([_socket(option, port) for option, port in zip(_PORTS, ports, strict=True) if "grpc" in option]),
+    )
+
+
+def check_durability() -> str:
+    """Return a warning if the file system of this data directory does not sync the stored files; else an empty text."""
+    folder = (OBJECT_STORE / _OBJECTS).absolute()
+    if is_synchronous(folder):
+        return ""
+    return (
+        f"a power cut can lose recently stored objects, because the file system of {folder} does not support "
+        "chattr +S; use ext4 or XFS, or mount it with the option sync"
     )
 
 
@@ -227,9 +265,8 @@ def _quoted(path: Path) -> str:
     return msgspec.json.encode(str(path)).decode()
 
 
-def _command(ports: Sequence[int]) -> tuple[str, ...]:
+def _arguments(ports: Sequence[int]) -> tuple[str, ...]:
     return (
-        str(program()),
         f"-config_dir={OBJECT_STORE}",
         "-alsologtostderr=false",
         "-stderrthreshold=WARNING",

@@ -8,6 +8,7 @@ import msgspec
 from keystead.host.configuring import Settings
 from keystead.host.data_directory import Place, places
 from keystead.host.role_configuration import HardwareSecurityModule
+from keystead.host.weed import WeedBuild
 
 
 class Role(msgspec.Struct, frozen=True, kw_only=True):
@@ -46,6 +47,8 @@ class Storage(msgspec.Struct, frozen=True):
     """File descriptor of its listening socket, inherited."""
     object_store_ports: tuple[int, ...]
     """Ports that the object store opens on the loopback address; the first one is for S3."""
+    weed: WeedBuild
+    """The program of the object store."""
 
 
 class IdentityEndpoint(msgspec.Struct, frozen=True):

@@ -3,6 +3,7 @@
 import asyncio
 import re
 import ssl
+import subprocess
 import sys
 import sysconfig
 import tomllib
@@ -13,8 +14,12 @@ import pytest
 from keystead.errors import NotFoundError
 from keystead.host import object_store
 from keystead.host.data_directory import OBJECT_STORE
+from keystead.host.synchronous_files import is_synchronous
 from keystead.host.system import HostClock
+from keystead.host.weed import WeedBuild
 from keystead.primitives.randomness import SystemRandomness
+
+BUILD = WeedBuild("weed")
 
 
 @pytest.mark.parametrize(
@@ -40,15 +45,38 @@ def test_it_sends_no_statistics_and_gets_no_variables_of_the_user(
 ) -> None:
     """By default it sends some after a while. Variables such as WEED_GRPC_CA would change its configuration."""
     monkeypatch.chdir(tmp_path)
-    role = object_store.prepare(object_store.free_ports(tmp_path), 0, SystemRandomness())
+    role = object_store.prepare(BUILD, object_store.free_ports(tmp_path), 0, SystemRandomness())
     assert "-master.telemetry=false" in role.arguments
     assert role.environment == {"HOME": str(tmp_path / OBJECT_STORE)}
+
+
+def test_options_that_an_older_build_does_not_know_are_left_out(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    build = WeedBuild("/opt/weed", unknown_options=("-s3.port.lance",))
+    role = object_store.prepare(build, object_store.free_ports(tmp_path), 0, SystemRandomness())
+    assert role.arguments[0] == "/opt/weed"
+    assert "-s3.port.lance=0" not in role.arguments
+    assert "-s3.port.iceberg=0" in role.arguments
+
+
+def test_folders_of_an_older_version_become_synchronous(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """If the temporary folder's file system cannot do that, there has to be a warning instead."""
+    monkeypatch.chdir(tmp_path)
+    names = OBJECT_STORE / "objects" / "names"
+    names.mkdir(parents=True)
+    assert "a power cut can lose" in object_store.check_durability()
+    object_store.prepare(BUILD, object_store.free_ports(tmp_path), 0, SystemRandomness())
+    Path("reference").mkdir()
+    subprocess.run(["chattr", "+S", "reference"], capture_output=True, check=False)
+    assert is_synchronous(names) == is_synchronous(Path("reference")) == (not object_store.check_durability())
 
 
 def test_its_record_of_changes_does_not_grow_for_ever(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """By default nothing removes what it writes down for each change of an object."""
     monkeypatch.chdir(tmp_path)
-    object_store.prepare(object_store.free_ports(tmp_path), 0, SystemRandomness())
+    object_store.prepare(BUILD, object_store.free_ports(tmp_path), 0, SystemRandomness())
     settings = tomllib.loads((tmp_path / OBJECT_STORE / "master.toml").read_text())
     assert settings["master"]["maintenance"]["scripts"].startswith("fs.log.purge ")
 
@@ -57,7 +85,7 @@ def test_it_carries_out_lifecycle_rules(tmp_path: Path, monkeypatch: pytest.Monk
     """By default nothing does, but for objects that were stored at once under the simplest rule."""
     monkeypatch.chdir(tmp_path)
     ports = object_store.free_ports(tmp_path)
-    object_store.prepare(ports, 0, SystemRandomness())
+    object_store.prepare(BUILD, ports, 0, SystemRandomness())
     settings = tomllib.loads((tmp_path / OBJECT_STORE / "master.toml").read_text())
     commands = settings["master"]["maintenance"]["scripts"].splitlines()
     assert any(one.startswith("s3.lifecycle.") and one.endswith(f" 127.0.0.1:{ports[1]}") for one in commands)
@@ -67,7 +95,7 @@ def test_a_start_waits_until_objects_can_be_read(tmp_path: Path, monkeypatch: py
     """The S3 port answers while the part that has the objects is still unknown to the others."""
     monkeypatch.chdir(tmp_path)
     ports = object_store.free_ports(tmp_path)
-    object_store.prepare(ports, HostClock().now(), SystemRandomness())
+    object_store.prepare(BUILD, ports, HostClock().now(), SystemRandomness())
     asked = []
 
     async def healthy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

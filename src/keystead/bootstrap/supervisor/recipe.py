@@ -260,9 +260,12 @@ async def _start(plan: Plan, supervisor: Supervisor) -> tuple[supervised.Served,
 def _add_services(plan: Plan, supervisor: Supervisor, regions: Sequence[supervised.Served]) -> None:
     """Start all roles except the modules and coordinators, which run already."""
     if plan.storage is not None:
-        from keystead.host.object_store import prepare  # noqa: PLC0415  # who has none shall not wait for it
+        from keystead.host import object_store  # noqa: PLC0415  # who has none shall not wait for it
 
-        supervisor.add(prepare(plan.storage.object_store_ports, HostClock().now(), SystemRandomness()))
+        ports = plan.storage.object_store_ports
+        supervisor.add(object_store.prepare(plan.storage.weed, ports, HostClock().now(), SystemRandomness()))
+        if warning := object_store.check_durability():
+            try_print_message(warning)
     for region in regions:
         _add_services_of(region, plan, supervisor)
     supervised.write_partners(regions)

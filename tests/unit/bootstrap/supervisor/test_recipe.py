@@ -8,6 +8,7 @@ from keystead.bootstrap.supervisor import recipe
 from keystead.bootstrap.supervisor.recipe import banner
 from keystead.host.endpoint import RootCredentials
 from keystead.host.plan import Plan, Storage
+from keystead.host.weed import WeedBuild
 
 PLAN = Plan(
     data="/data",
@@ -43,7 +44,9 @@ def test_it_says_how_to_get_an_access_key_that_is_not_kept() -> None:
 
 
 def test_it_names_the_storage_service_if_there_is_one() -> None:
-    plan = msgspec.structs.replace(PLAN, storage=Storage(port=7680, listener=4, object_store_ports=(8333,)))
+    plan = msgspec.structs.replace(
+        PLAN, storage=Storage(port=7680, listener=4, object_store_ports=(8333,), weed=WeedBuild("weed"))
+    )
     assert "  storage      http://127.0.0.1:7680\n" in banner(plan, RootCredentials("AKIAEXAMPLE", "a secret"), 1.25)
 
 

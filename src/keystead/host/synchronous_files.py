@@ -1,0 +1,77 @@
+"""Makes every write below a folder wait for the disk, for a program that does not sync its files.
+
+Linux has a file attribute for this (``chattr +S``), which the owner of a file may set. On ext4 and XFS, new files and
+folders inherit it. A power cut then leaves the same state as killing the program: all its completed writes, in order.
+"""
+
+import errno
+import os
+import struct
+from collections.abc import Iterator
+from contextlib import contextmanager
+from fcntl import ioctl
+from pathlib import Path
+from tempfile import TemporaryFile
+from typing import Final
+
+# From <linux/fs.h>, for 64-bit x86 and ARM.
+_FS_IOC_GETFLAGS: Final = 0x80086601
+_FS_IOC_SETFLAGS: Final = 0x40086602
+_FS_SYNC_FL: Final = 0x8
+_FLAGS: Final = struct.Struct("i4x")
+_UNSUPPORTED_ERRORS: Final = (errno.ENOTTY, errno.EOPNOTSUPP, errno.EINVAL)
+
+
+def make_synchronous(folder: Path) -> None:
+    """Set the attribute on a folder and on everything in it, as far as the file system supports it; raises OSError.
+
+    Files lack it if an older version wrote them, or if they were copied here.
+    """
+    for parent, _, names in os.walk(folder):
+        for path in (Path(parent), *(Path(parent, name) for name in names)):
+            with _open_descriptor(path) as descriptor:
+                _set_attribute(descriptor)
+    with _open_descriptor(folder.parent) as descriptor:
+        os.fsync(descriptor)  # the folder itself may be new
+
+
+def is_synchronous(folder: Path) -> bool:
+    """Whether writes to a new file in the folder wait for the disk; raises OSError."""
+    if os.statvfs(folder).f_flag & os.ST_SYNCHRONOUS:
+        return True
+    # Some file systems accept the attribute on a folder without passing it on, so only a new file can tell.
+    with TemporaryFile(dir=folder) as probe:
+        return bool(_read_flags(probe.fileno()) & _FS_SYNC_FL)
+
+
+def _set_attribute(descriptor: int) -> None:
+    flags = _read_flags(descriptor)
+    if not flags & _FS_SYNC_FL:
+        with _ignore_unsupported():
+            ioctl(descriptor, _FS_IOC_SETFLAGS, _FLAGS.pack(flags | _FS_SYNC_FL))
+            os.fsync(descriptor)  # what was written without the attribute may still be only in memory
+
+
+def _read_flags(descriptor: int) -> int:
+    flags: int = 0
+    with _ignore_unsupported():
+        (flags,) = _FLAGS.unpack(ioctl(descriptor, _FS_IOC_GETFLAGS, bytes(_FLAGS.size)))
+    return flags
+
+
+@contextmanager
+def _ignore_unsupported() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in _UNSUPPORTED_ERRORS:
+            raise
+
+
+@contextmanager
+def _open_descriptor(path: Path) -> Iterator[int]:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,104 @@
+"""Checks ``weed``, the program of SeaweedFS, before it runs on stored objects. Operators may supply their own build."""
+
+import re
+import subprocess
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.errors import ForbiddenError, NotFoundError, UsageError
+
+TESTED_VERSION: Final = (4, 48)
+OLDEST_VERSION: Final = (4, 18)
+"""Older ones lack options that restrict who can reach the object store."""
+_VERSION_LINE: Final = re.compile(r"^version (30GB|8000GB) (\d{1,4})\.(\d{1,4})\b", re.MULTILINE)
+_OPTION_LINE: Final = re.compile(r"^\s+(-[\w.]+)", re.MULTILINE)
+_RECENT_OPTIONS: Final = ("-s3.port.lance", "-s3.autoCreateBucket")
+"""Options that we pass, and that the oldest accepted version does not know."""
+_LARGE_DISK_OFFSET_BYTES: Final = 5
+_DEFAULT_OFFSET_BYTES: Final = 4
+_RUN_TIMEOUT_SECONDS: Final = 60.0
+
+
+class WeedBuild(msgspec.Struct, frozen=True):
+    """A program of SeaweedFS, and what distinguishes it from other builds."""
+
+    path: str
+    version: tuple[int, int] = TESTED_VERSION
+    offset_bytes: int = _LARGE_DISK_OFFSET_BYTES
+    """Size of an offset in the index of a volume. It is chosen when the program is compiled."""
+    unknown_options: tuple[str, ...] = ()
+
+    @property
+    def warning(self) -> str:
+        """What the operator should know about an old version; empty for others."""
+        if self.version >= TESTED_VERSION:
+            return ""
+        return (
+            f"{self.path} is SeaweedFS {_format_version(self.version)}, older than the tested "
+            f"{_format_version(TESTED_VERSION)}: it may ignore lifecycle rules and mishandle versions of objects"
+        )
+
+
+class _VolumeInfo(msgspec.Struct, rename="camel"):
+    """The part of a volume's ``.vif`` file that matters here."""
+
+    bytes_offset: int = 0
+
+
+def inspect_build(path: Path) -> WeedBuild:
+    """Ask a program what it is; raises OperatorError unless it is a usable SeaweedFS."""
+    found = _VERSION_LINE.search(_run(path, "version"))
+    if found is None:
+        raise UsageError(f"{path} does not report a version of SeaweedFS", "give --weed the path of the program weed")
+    version = (int(found[2]), int(found[3]))
+    if version < OLDEST_VERSION:
+        raise UsageError(
+            f"{path} is SeaweedFS {_format_version(version)}, which is too old",
+            f"use version {_format_version(TESTED_VERSION)} or newer",
+        )
+    known = _RECENT_OPTIONS if version >= TESTED_VERSION else _OPTION_LINE.findall(_run(path, "server", "-h"))
+    offset_bytes = _LARGE_DISK_OFFSET_BYTES if found[1] == "8000GB" else _DEFAULT_OFFSET_BYTES
+    return WeedBuild(str(path), version, offset_bytes, tuple([name for name in _RECENT_OPTIONS if name not in known]))
+
+
+def check_volumes(build: WeedBuild, folder: Path) -> None:
+    """Raise ForbiddenError if the volumes in a folder were written by a build with another index format."""
+    for file in folder.glob("*.vif"):
+        try:
+            offset_bytes = msgspec.json.decode(file.read_bytes(), type=_VolumeInfo).bytes_offset
+        except (OSError, msgspec.DecodeError):
+            continue  # the program reports or repairs this itself
+        if offset_bytes not in (0, build.offset_bytes):
+            needed = (
+                'the program of the storage extra, or another large_disk build: "weed version" shows 8000GB'
+                if offset_bytes == _LARGE_DISK_OFFSET_BYTES
+                else 'a build without large_disk: "weed version" shows 30GB'
+            )
+            raise ForbiddenError(
+                f"{build.path} cannot read the objects in {folder}, which a build with another index format wrote",
+                f"use {needed}",
+            )
+
+
+def _run(path: Path, *arguments: str) -> str:
+    try:
+        result = subprocess.run(  # noqa: S603 - the operator chose this program
+            [path, *arguments],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            env={},
+            timeout=_RUN_TIMEOUT_SECONDS,
+            check=False,
+        )
+    except OSError as error:
+        raise NotFoundError(f"cannot run {path}: {error.strerror}", "check the path and its permissions") from None
+    except subprocess.TimeoutExpired:
+        raise UsageError(f"{path} did not exit in time", "give --weed the path of the program weed") from None
+    return result.stdout.decode(errors="replace")
+
+
+def _format_version(version: tuple[int, int]) -> str:
+    return f"{version[0]}.{version[1]:02}"
