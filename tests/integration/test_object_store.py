@@ -42,7 +42,9 @@ class ObjectStore:
         with pytest.MonkeyPatch.context() as patched:
             patched.chdir(self.folder)
             ports = object_store.free_ports(Path())
-            role = object_store.prepare(ports, HostClock().now(), SystemRandomness())
+            role = object_store.prepare(
+                object_store.choose_build(Path(), None), ports, HostClock().now(), SystemRandomness()
+            )
         self.remains = role.remains
         with (self.folder / "log").open("ab") as log:
             self.process = subprocess.Popen(

@@ -73,6 +73,7 @@ def test_every_sync_of_a_running_role_is_a_step() -> None:
         "host/system.py",
         "host/data_directory.py",
         "host/open_folders.py",
+        "host/synchronous_files.py",
         "admin/backup/archive.py",
         "admin/backup/taking.py",
         "admin/own_database.py",
