@@ -1,5 +1,6 @@
 """``keystead principal end-sessions``: ends temporary credentials before they expire."""
 
+import re
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
@@ -7,13 +8,15 @@ from typing import Final
 import msgspec
 
 from keystead.admin.principal import lock_credentials
-from keystead.core.identities.register import Register, find_identity
-from keystead.errors import UsageError
+from keystead.core.identities.register import find_identity
+from keystead.core.identities.sealing_keys import StoredRegister
+from keystead.errors import NotFoundError, UsageError
 from keystead.host.system import HostClock
 from keystead.host.terminal import Exit, show, show_json
 
-_IDS: Final = ("AKIA", "ASIA", "AIDA", "AROA")
-"""Prefixes of the ids of access keys, users and roles."""
+_STORED_ID_PREFIXES: Final = ("AKIA", "AIDA", "AROA")
+"""Prefixes of the ids of long-term access keys, users and roles."""
+_SESSION_KEY_ID: Final = re.compile(r"ASIA[A-Z2-7]{16}")
 
 
 class EndReport(msgspec.Struct, frozen=True):
@@ -28,19 +31,42 @@ def end_sessions(data: Path, name: str, before: str, *, as_json: bool) -> int:
     now = HostClock().now()
     until = _time(before, now) if before else now
     with lock_credentials(data, "end-sessions") as credentials:
-        ended = _name_in_past(credentials.register, name)
+        ended = _resolve_name(credentials.stored, name)
         credentials.end_sessions(ended, until, now)
     written = datetime.fromtimestamp(until / 1000, UTC).isoformat(timespec="seconds").replace("+00:00", "Z")
     if as_json:
         show_json(EndReport(ended, written))
+    elif _SESSION_KEY_ID.fullmatch(name):
+        show(f"if there is a session {name}, it has ended. To end roles that it assumed, name the origin of its chain")
     else:
         show(f"sessions of {name} that began before {written} have ended, and those that were obtained by them")
     return Exit.DONE
 
 
-def _name_in_past(register: Register, name: str) -> str:
-    """Return the name as sessions have it; raises NotFoundError for an unknown principal."""
-    return name if name.startswith(_IDS) or "|" in name else find_identity(register, name).unique_id
+def _resolve_name(stored: StoredRegister, name: str) -> str:
+    """Return the name as sessions have it; raises NotFoundError or UsageError for one that no live session can have.
+
+    Sessions and subjects are not stored, so only the form of a session's id and the issuer of a subject are checked.
+    """
+    issuer, has_subject, _ = name.partition("|")
+    if has_subject and not name.startswith(("arn:", "user/", "role/")):
+        if all(known.name != issuer for known in stored.issuers):
+            raise NotFoundError(
+                f"there is no issuer {issuer}", "give its name, not its URL: see keystead principal issuer list"
+            )
+        return name
+    if name.startswith("ASIA"):
+        if _SESSION_KEY_ID.fullmatch(name) is None:
+            raise UsageError(f"{name} is not the access key id of a session", "give all of its 20 characters")
+        return name
+    if name.startswith(_STORED_ID_PREFIXES):
+        if not any(name in (known.unique_id, *[key.id for key in known.keys]) for known in stored.identities):
+            raise NotFoundError(
+                f"there is no access key, user or role with the id {name}",
+                "see keystead principal list --json; if it was deleted, its sessions ended with it",
+            )
+        return name
+    return find_identity(stored.identities, name).unique_id
 
 
 def _time(text: str, now: int) -> int:

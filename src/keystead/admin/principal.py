@@ -20,7 +20,8 @@ from keystead.core.identities import register as registers
 from keystead.core.identities.managed_policies import effective
 from keystead.core.identities.public_half import read_public_half
 from keystead.core.identities.sealing_keys import StoredRegister, TrailEnd
-from keystead.core.identities.session import StsSession, check_session, iso_time
+from keystead.core.identities.session import StsSession, check_session, describe_session, iso_time
+from keystead.core.identities.session_ends import end_revived_sessions
 from keystead.core.identities.trust import trust_policy
 from keystead.core.policy.document import PolicyDocument, PolicyKind, parse
 from keystead.core.text import decode_text, describe_position, find_lookalike
@@ -205,7 +206,11 @@ def register_public_half(data: Path, name: str, public_half: str) -> str:
     access_key_id, public = read_public_half(public_half)
     with lock_credentials(data, "key") as credentials:
         arn, key = registers.arn_of(credentials.register, name), registers.AccessKey(access_key_id, b"")
-        credentials.replace(registers.add_access_key(credentials.register, arn, key, system.HostClock().now(), public))
+        stored, now = credentials.stored, system.HostClock().now()
+        identities = registers.add_access_key(stored.identities, arn, key, now, public)
+        # Its owner chose the id, so this key may have been registered and revoked before.
+        ended = end_revived_sessions(stored.ended, stored.identities, identities, now)
+        credentials.store(replace(stored, identities=identities, ended=ended))
     return access_key_id
 
 
@@ -251,10 +256,8 @@ def open_session(data: Path, name: str, options: SessionOptions, *, as_json: boo
         tags=parse_pairs(options.attachments.tags),
     )
     check_session(session, identity)
-    details = {"accessKeyId": session.key.id, "expires": iso_time(session.expires)}
-    details |= {"sessionName": session.name} if session.name else {}
     with explained(), acting(data, "session") as (trail, act):
-        trail.record(replace(act, concerned={identity.arn: details}))
+        trail.record(replace(act, concerned={identity.arn: describe_session(session)}))
     return _print_key(session.key, credentials.token(session), iso_time(session.expires), as_json=as_json)
 
 

@@ -24,7 +24,10 @@ Archive = Annotated[
 
 Key = Annotated[str, typer.Option(help="Only uses of this key, by id or ARN.")]
 Principal = Annotated[
-    str, typer.Option(help="Only this principal: an ARN, or user/NAME, role/NAME or root of any account.")
+    str,
+    typer.Option(
+        help="Only this principal: an ARN; user/NAME, role/NAME or root of any account; or ISSUER|SUBJECT of a login."
+    ),
 ]
 Operation = Annotated[str, typer.Option(help="Only this operation, such as Decrypt or CreateUser.")]
 Since = Annotated[

@@ -13,7 +13,7 @@ def installation(extra: str, *packages: str) -> str:
     environment, named = Path(sys.prefix), " ".join(packages)
     lock = environment.parent / "requirements" / f"{extra}.lock"
     if lock.is_file():  # a checkout of the source
-        return f"{shlex.quote(sys.executable)} -m pip install --require-hashes -r {shlex.quote(str(lock))}"
+        return f"{shlex.quote(sys.executable)} -P -m pip install --require-hashes -r {shlex.quote(str(lock))}"
     if (environment / "pipx_metadata.json").is_file():
         return f"pipx inject keystead {named}"
-    return f"{shlex.quote(sys.executable)} -m pip install {named}"
+    return f"{shlex.quote(sys.executable)} -P -m pip install {named}"

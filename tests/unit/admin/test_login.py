@@ -91,6 +91,16 @@ def log_in(provider, computer, capsys):
     return call
 
 
+def test_login_runs_no_code_from_the_current_directory(log_in, tmp_path, monkeypatch):
+    checkout = tmp_path / "checkout"
+    checkout.mkdir()
+    planted = "import sys, urllib.request\nopen('ran', 'w').close()\nurllib.request.urlopen(sys.argv[1]).read()\n"
+    (checkout / "webbrowser.py").write_text(planted)
+    monkeypatch.chdir(checkout)
+    log_in()
+    assert not (checkout / "ran").exists()
+
+
 def test_a_person_signs_in_once(provider, log_in, computer):
     """Credentials are kept until they are about to end, then an ID token, then what renews it."""
     assert log_in() == log_in() == "ASIA1"

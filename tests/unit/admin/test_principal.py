@@ -251,6 +251,20 @@ def test_sessions_end_by_the_name_of_who_has_them(shell: Shell, data: Path) -> N
     assert works() == [False, False, True]
 
 
+@pytest.mark.parametrize(
+    ("name", "status"),
+    [
+        ("https://login.example.com|alice", Exit.NOT_FOUND),
+        ("login.example.com|", Exit.NOT_FOUND),
+        ("AKIAAAAAAAAAAAAAAAAA", Exit.NOT_FOUND),
+        ("AROAAAAAAAAAAAAAAAAAA", Exit.NOT_FOUND),
+        ("ASIASHORT", Exit.USAGE),
+    ],
+)
+def test_ending_sessions_fails_for_a_name_that_no_session_can_have(name: str, status: Exit, shell: Shell) -> None:
+    assert shell.status("end-sessions", name) == status
+
+
 @pytest.mark.parametrize("time", ["yesterday", "2020-01-01T00:00", "9020-01-01T00:00Z"])
 def test_sessions_end_before_a_time_in_the_past(time: str, shell: Shell) -> None:
     assert shell.status("end-sessions", "root", "--before", time) == Exit.USAGE

@@ -55,6 +55,13 @@ def test_only_the_public_half_reaches_the_register(data: Path, capsys: pytest.Ca
     assert here["SecretAccessKey"] not in stored
 
 
+def test_registering_a_key_ends_its_earlier_sessions(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """It may have been registered and revoked before."""
+    key_id = printed(capsys, "signer", "--register", "root", "--data", str(data))["AccessKeyId"]
+    stored = SealedCredentials(HostDisk(data / "authentication"), SystemRandomness()).stored
+    assert [entry.name for entry in stored.ended] == [key_id]
+
+
 def test_an_access_key_is_registered_once(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """For one principal. Anything but a public half is refused."""
     half = printed(capsys, "signer", "--register", "root", "--data", str(data))["PublicHalf"]

@@ -102,7 +102,8 @@ def _show(page: str) -> None:
     if has_browser():
         # In a process of its own, and apart from our output: a client waits until nobody can write there any more.
         quiet = [(os.POSIX_SPAWN_OPEN, descriptor, os.devnull, os.O_RDWR, 0) for descriptor in range(3)]
-        program = [sys.executable, "-m", "webbrowser", page]
+        # Without -P, Python would import modules from the current directory, which may be anybody's checkout.
+        program = [sys.executable, "-P", "-m", "webbrowser", page]
         os.posix_spawn(sys.executable, program, os.environ, file_actions=quiet, setsid=True)
 
 

@@ -30,7 +30,8 @@ LONGEST_REFUSED: Final = 60.0
 """Most seconds between two restarts of a role that needs a person's help to start."""
 STEADY: Final = 5.0
 """Seconds after which a process counts as up, so that the next wait is short again."""
-COMMAND: Final = (sys.executable, "-m", "keystead")
+COMMAND: Final = (sys.executable, "-P", "-m", "keystead")
+"""With ``-P``, Python imports nothing from the current directory, which is the data directory."""
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _LIBC: Final = ctypes.CDLL(None)

@@ -15,7 +15,7 @@ import msgspec
 from msgspec import Meta
 
 from keystead.core.encoding import Bytes16, Bytes32, StrictCodec
-from keystead.core.protocols.proof import VIA_SERVICE, AttachedClaims, StandingClaims, encoded
+from keystead.core.protocols.proof import SESSION_ORIGIN, VIA_SERVICE, AttachedClaims, StandingClaims, encoded
 from keystead.primitives.digest import Mac, sha256
 from keystead.primitives.openssh import OperatorPublic
 from keystead.primitives.signatures import IdentityPublic
@@ -34,6 +34,7 @@ _CONDITION_KEYS: Final = (
     "aws:tokenissuetime",
     "aws:multifactorauthpresent",
     "aws:sourceidentity",
+    SESSION_ORIGIN,
     VIA_SERVICE,
 )
 """Condition keys that audit trails record."""

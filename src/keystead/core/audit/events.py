@@ -14,7 +14,7 @@ from keystead.core.audit.reading import AuditEntry
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.printable import printable
 from keystead.core.protocols.aws_json.extension import BATCHES
-from keystead.core.protocols.proof import VIA_SERVICE, StandingClaims
+from keystead.core.protocols.proof import SESSION_ORIGIN, VIA_SERVICE, StandingClaims
 from keystead.core.request_ids import event_id, format_request_id
 
 _VERSION: Final = "1.11"
@@ -51,11 +51,20 @@ class Attributes(msgspec.Struct, frozen=True, rename="camel"):
     mfa_authenticated: str
 
 
+class WebIdFederationData(msgspec.Struct, frozen=True, rename="camel"):
+    """The identity provider whose token led to the session, and the subject of that token."""
+
+    federated_provider: str
+    attributes: Mapping[str, str]
+
+
 class SessionContext(msgspec.Struct, frozen=True, rename="camel"):
     """The session of the request."""
 
     attributes: Attributes
     session_issuer: Issuer | UnsetType = UNSET
+    web_id_federation_data: WebIdFederationData | UnsetType = UNSET
+    source_identity: str | UnsetType = UNSET
 
 
 class UserIdentity(msgspec.Struct, frozen=True, rename="camel"):
@@ -90,6 +99,8 @@ class Provenance(msgspec.Struct, frozen=True, rename="camel"):
     """Among those of the account."""
     identities: Mapping[str, Mapping[str, str]] | UnsetType = UNSET
     """What became of identities, by ARN."""
+    session_origin: str | UnsetType = UNSET
+    """Who logged in first: ``issuer|subject`` of a token, or the unique id of a user or role."""
 
 
 class AuditEvent(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
@@ -136,7 +147,11 @@ def event_of(entry: AuditEntry) -> AuditEvent:
         error_code=use.code or UNSET,
         request_parameters=UNSET if service else _parameters(standing.action, use.contexts) or UNSET,
         additional_event_data=Provenance(
-            entry.module.hex(), entry.number or UNSET, entry.account_number or UNSET, identities
+            entry.module.hex(),
+            entry.number or UNSET,
+            entry.account_number or UNSET,
+            identities,
+            standing.context.get(SESSION_ORIGIN, UNSET),
         ),
         request_id=format_request_id(use.id).decode(),
         event_id=event_id(use.id),
@@ -192,4 +207,7 @@ def _session(standing: StandingClaims, issuer: Issuer | UnsetType = UNSET) -> Se
     if issued is None:
         return UNSET
     factor = standing.context.get("aws:multifactorauthpresent", "false")
-    return SessionContext(Attributes(issued, factor), issuer)
+    provider, _, subject = standing.context.get(SESSION_ORIGIN, "").partition("|")
+    federation = WebIdFederationData(provider, {f"{provider}:sub": subject}) if subject else UNSET
+    source_identity = standing.context.get("aws:sourceidentity", UNSET)
+    return SessionContext(Attributes(issued, factor), issuer, federation, source_identity)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from keystead.core.audit import blocks
 from keystead.core.domain.state import module_id, operator_id
 from keystead.core.ports import Buffer
-from keystead.core.protocols.proof import StandingClaims, standing_of
+from keystead.core.protocols.proof import SESSION_ORIGIN, StandingClaims, standing_of
 from keystead.errors import FormatError, TrailBroken
 from keystead.identifiers import ModuleId, OperatorId
 from keystead.primitives.digest import Mac
@@ -260,4 +260,6 @@ class AuditFilter(msgspec.Struct, frozen=True, kw_only=True):
 
     def _matches_principal(self, standing: StandingClaims) -> bool:
         role = "" if standing.attached is None else standing.attached.role
+        if self.principal == standing.context.get(SESSION_ORIGIN):
+            return True
         return any(self.principal in (arn, arn.split(":", 5)[-1]) for arn in (standing.principal, role))

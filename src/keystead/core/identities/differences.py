@@ -14,6 +14,7 @@ from keystead.core.audit.identity_events import REGISTER, Concerned
 from keystead.core.identities.managed_policies import ManagedPolicy
 from keystead.core.identities.register import Identity
 from keystead.core.identities.sealing_keys import StoredRegister
+from keystead.core.identities.session import iso_time
 
 CHANGE: Final = "change"
 MEMBERS: Final[Mapping[type[Struct], Mapping[str, str]]] = MappingProxyType(
@@ -55,11 +56,24 @@ _Parts = Mapping[str, Mapping[str, object]]
 
 def differences(before: StoredRegister, after: StoredRegister) -> Concerned:
     """Return what differs between two registers. Names and ids only."""
-    whole = _details(before, after)
+    whole = _details(before, after) | _describe_ended_sessions(before, after)
     found: dict[str, Mapping[str, str]] = {REGISTER: whole} if whole else {}
     found |= _entries(_by_id(before.identities), _by_id(after.identities))
     found |= _entries(_by_id(before.policies), _by_id(after.policies))
     return found
+
+
+def _describe_ended_sessions(before: StoredRegister, after: StoredRegister) -> dict[str, str]:
+    """Return whose sessions a change ends, each with the time before which they began."""
+    if before.ended == after.ended:
+        return {}
+    known = set(before.ended)
+    arns = {identity.unique_id: identity.arn for identity in after.identities}
+    return {
+        f"endedSessions:{arns.get(entry.name, entry.name)}": iso_time(entry.before)
+        for entry in after.ended
+        if entry not in known
+    }
 
 
 def _by_id(entries: tuple[T, ...]) -> dict[str, T]:

@@ -65,11 +65,14 @@ Issuers: TypeAlias = tuple[Issuer, ...]
 
 
 def strict_json(content: str | bytes) -> object:
-    """Return a JSON value; raises FormatError for any other text, and for an object with two members of one name."""
+    """Return a JSON value; raises FormatError for any other text, duplicate member names and invalid Unicode."""
     try:
-        return _decoder.decode(content if isinstance(content, str) else content.decode())
+        value = _decoder.decode(content if isinstance(content, str) else content.decode())
+        # JSON can escape a lone surrogate, which could then be neither stored, logged nor put into a response.
+        json.dumps(value, ensure_ascii=False).encode()
     except (ValueError, RecursionError):
-        raise FormatError("not JSON, or an object has two members of one name") from None
+        raise FormatError("not JSON in valid Unicode, or an object has two members of one name") from None
+    return value
 
 
 def _members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -114,8 +117,8 @@ def read_key_set(content: bytes) -> tuple[IssuerKey, ...]:
 
 def _read_key(members: dict[str, Any]) -> IssuerKey:
     name = members.get("kid", "")
-    if not isinstance(name, str) or len(name) > _LONGEST:
-        raise FormatError("the id of a key is no text, or too long")
+    if not isinstance(name, str) or len(name) > _LONGEST or not name.isprintable():
+        raise FormatError(f"the id of a key must be a string of up to {_LONGEST} printable characters")
     return IssuerKey(name, *load_web_key(members))
 
 

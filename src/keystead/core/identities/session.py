@@ -11,7 +11,7 @@ from keystead.core.identities.register import AccessKey, Identity, check_tags
 from keystead.core.policy.condition_keys import ignoring_case
 from keystead.core.policy.document import PolicyKind
 from keystead.core.policy.principals import Principal, principal
-from keystead.core.protocols.proof import AttachedClaims
+from keystead.core.protocols.proof import SESSION_ORIGIN, AttachedClaims
 from keystead.errors import FormatError, UsageError
 from keystead.identifiers import PARTITION, PrincipalArn
 
@@ -25,6 +25,9 @@ CHAIN: Final = 43_200
 LINK: Final = 3_600
 """Maximum seconds of a session that was made with one of a role, as in AWS STS."""
 _ROLE_ID: Final = "AROA"
+_SESSION_KEY_PREFIX: Final = "ASIA"
+_MAX_TIME_MS: Final = 253_402_300_799_000
+"""The end of the year 9999, the last time that can be formatted."""
 
 
 def iso_time(moment: int) -> str:
@@ -148,6 +151,8 @@ def is_usable(session: StsSession, identity: Identity, closed: int) -> bool:
     Whoever has a copy of the key that seals tokens may have made it. ``closed`` is when that key was replaced, 0 if it
     was not. Then it makes no new sessions, none of a root user, and none with a second factor.
     """
+    if not _is_consistent(session):
+        return False
     try:
         check_session(session, identity)
     except UsageError:
@@ -156,6 +161,31 @@ def is_usable(session: StsSession, identity: Identity, closed: int) -> bool:
         return False  # of a former root user, who had the same unique id: the account
     is_strong = identity.kind == "root" or session.second_factor
     return not closed or (session.issued <= closed and not is_strong)
+
+
+def _is_consistent(session: StsSession) -> bool:
+    """Whether the service could have made a session with these fields."""
+    return (
+        # A first login in the future would give the chain no end, and escape every ``end-sessions``.
+        0 <= session.began <= session.issued <= session.expires <= _MAX_TIME_MS
+        and session.key.id.startswith(_SESSION_KEY_PREFIX)
+        and session.tags.keys() >= set(session.transitive)
+    )
+
+
+def describe_session(session: StsSession) -> dict[str, str]:
+    """Return the details of a new session for the identity trail, without empty ones."""
+    details = {
+        "accessKeyId": session.key.id,
+        "sessionName": session.name,
+        "origin": session.origin,
+        "sourceIdentity": session.source_identity,
+        "expires": iso_time(session.expires),
+        "mfaAuthenticated": "true" if session.second_factor else "false",
+        "transitiveTagKeys": ", ".join(session.transitive),
+    }
+    tags = {f"tag:{key}": value for key, value in session.tags.items()}
+    return {name: value for name, value in details.items() if value} | tags
 
 
 def session_principal(identity: Identity, session: StsSession | None) -> PrincipalArn:
@@ -186,6 +216,11 @@ def request_context(identity: Identity, session: StsSession | None) -> dict[str,
         known["aws:multifactorauthpresent"] = "true" if session.second_factor else "false"
         if session.source_identity:
             known["aws:sourceidentity"] = session.source_identity
+        # The caller chooses the name of a session, so audit trails need somebody whom the service has verified.
+        if "|" in session.origin:
+            known[SESSION_ORIGIN] = session.origin
+        elif session.chain:
+            known[SESSION_ORIGIN] = session.chain[0]
     return known
 
 

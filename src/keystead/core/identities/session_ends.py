@@ -36,6 +36,32 @@ def with_ended(ended: Ended, name: str, before: int, now: int) -> Ended:
     return tuple([EndedSessions(one, known[one]) for one in sorted(known)])
 
 
+def end_revived_sessions(ended: Ended, before: Register, after: Register, now: int) -> Ended:
+    """Return ``ended`` with an entry for each access key and principal that is valid in ``after`` but not ``before``.
+
+    Their earlier sessions were void only because they were missing or inactive, and would work again.
+    """
+    access_keys = {key.id for identity in after for key in identity.keys}
+    # Entries for deleted access keys are dropped, or a tenant could fill the store with them.
+    known = {
+        entry.name: entry.before
+        for entry in ended
+        if now < entry.before + LASTING and (entry.name in access_keys or not _is_access_key_id(entry.name))
+    }
+    for name in _collect_valid_ids(after) - _collect_valid_ids(before):
+        known[name] = max(now, known.get(name, 0))
+    return tuple([EndedSessions(name, known[name]) for name in sorted(known)])
+
+
+def _is_access_key_id(name: str) -> bool:
+    return name.startswith(_ACCESS_KEY) and "|" not in name
+
+
+def _collect_valid_ids(register: Register) -> set[str]:
+    active_keys = {key.id for identity in register for key in identity.keys if key.active}
+    return active_keys | {identity.unique_id for identity in register}
+
+
 def was_ended(session: StsSession, ended: Ended) -> bool:
     """Whether an operator has ended a session by name.
 
@@ -61,7 +87,7 @@ class SessionEnds:
         """Whether a session is void, though it has not expired."""
         if not self._unique_ids.issuperset(session.chain):
             return True
-        if session.origin.startswith(_ACCESS_KEY) and session.origin not in self._access_keys:
+        if _is_access_key_id(session.origin) and session.origin not in self._access_keys:
             return True
         issuer, is_of_token, _ = session.origin.partition("|")
         if is_of_token and issuer not in self._issuers:

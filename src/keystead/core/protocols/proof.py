@@ -50,6 +50,9 @@ _MAX_CACHED_SIZE: Final = 2048
 
 VIA_SERVICE: Final = "kms:viaservice"
 """The condition key, and entry of ``StandingClaims.context``, that names the service which acts for the customer."""
+SESSION_ORIGIN: Final = "session-origin"
+"""The entry of ``StandingClaims.context`` that says who logged in first: ``issuer|subject`` of a verified token, or
+the unique id of a user or role. Modules record it in the audit trail. It is not a condition key."""
 FROM_CREDENTIALS: Final = frozenset(
     (
         "aws:multifactorauthage",

@@ -29,8 +29,8 @@ from keystead.identifiers import OperatorId, Region
 from keystead.primitives.digest import Mac
 from keystead.services.authentication.credentials import AccessKeyHolder, Credential, CredentialReader
 
-_SIGNING_KEYS: Final = 4_096
-"""Limit for signing keys in the cache, one for each access key and scope."""
+_MAX_CACHED_SCOPES: Final = 16
+"""Limit for the signing keys that a credential keeps. A client needs only its id to name any scope."""
 _SIGNED_CONTEXTS: Final = 1_024
 """Limit for encoded standing claims in the cache. Clients repeat theirs."""
 _USER_AGENT_LIMIT: Final = 512
@@ -73,7 +73,6 @@ class SigningKeys:
 
     def __init__(self, credentials: CredentialReader) -> None:
         self._credentials = credentials
-        self._keys: dict[tuple[str, bytes], Mac] = {}
 
     def credential(self, access_key_id: str, token: bytes | None, now: int) -> Credential:
         """Return the credential; raises ServiceError UnrecognizedClientException or ExpiredTokenException."""
@@ -107,14 +106,15 @@ class SigningKeys:
         """
         if credential.public:  # anybody can compute the signing key of an empty secret
             raise _signs_with("4A", "4")
-        cached = (authorization.access_key_id, scope)
-        key = self._keys.get(cached)
+        # Cached in the credential, not by access key id: a forged session can claim any id with a secret of its own.
+        cache = credential.signing_keys
+        key = cache.get(scope)
         if key is None:
-            if len(self._keys) >= _SIGNING_KEYS:
-                self._keys.clear()
+            if len(cache) >= _MAX_CACHED_SCOPES:
+                cache.clear()
             secret = bytes(credential.secret.view)
             key = signing_key(secret, authorization.date, authorization.region, authorization.service)
-            self._keys[cached] = key
+            cache[scope] = key
         return key
 
 

@@ -18,12 +18,13 @@ from keystead.core.identities.register import (
 )
 from keystead.core.identities.sealing_keys import Holders, Purpose, StoredRegister, needs_new_session_key
 from keystead.core.identities.session import StsSession, attached_claims, is_usable, request_context, session_principal
-from keystead.core.identities.session_ends import SessionEnds, with_ended
+from keystead.core.identities.session_ends import SessionEnds, end_revived_sessions, with_ended
 from keystead.core.ports import Disk, Randomness
 from keystead.core.protocols.proof import AttachedClaims
 from keystead.errors import FormatError, SealError
 from keystead.identifiers import AccountId, PrincipalArn, root_arn
 from keystead.persistence.sealed_file import SealedFile
+from keystead.primitives.digest import Mac
 from keystead.primitives.secret import Secret
 from keystead.services.authentication.new_access_key import new_access_key, new_id
 from keystead.services.authentication.sealed_register import SealedRegister
@@ -66,6 +67,8 @@ class Credential(msgspec.Struct, frozen=True, kw_only=True):
     """Milliseconds since the epoch; None for long-term credentials."""
     session: StsSession | None = None
     """The session, without its secret; None for long-term credentials."""
+    signing_keys: dict[bytes, Mac] = {}
+    """Cache of the keys that are derived from ``secret``, by credential scope."""
 
 
 class CredentialReader(Protocol):
@@ -193,7 +196,9 @@ class SealedCredentials(CredentialReader):
 
         It gets a generation higher than ``after``, and new keys.
         """
-        stored = replace(self._sealed.load(), identities=older.identities, policies=older.policies)
+        present = self._sealed.load()
+        ended = end_revived_sessions(present.ended, present.identities, older.identities, now)
+        stored = replace(present, identities=older.identities, policies=older.policies, ended=ended)
         self._use(self._sealed.replace_keys(stored, Purpose, now, after=after))
 
     def find(self, access_key_id: str, session_token: bytes | None) -> Credential | None:

@@ -143,6 +143,8 @@ def test_a_key_set_may_have_other_keys():
         ('{"keys": [{"kty": "oct", "k": "AQAB"}]}', "secret key"),
         (json.dumps(key_set(d="AQAB")), "secret key"),
         (json.dumps(key_set(kid=1)), "id of a key"),
+        (json.dumps(key_set(kid="line\nbreak")), "id of a key"),
+        (json.dumps(key_set(kid="\ud800")), "valid Unicode"),
         (json.dumps(key_set(alg="HS256")), "algorithm"),
         (json.dumps({"keys": key_set()["keys"] * 101}), "more than 100 keys"),
     ],

@@ -107,11 +107,15 @@ def test_only_whom_the_role_trusts_may_take_it(world: World, claims: dict[str, s
     assert world.refused(role=f"{ARN}-2") == refusal
 
 
-@pytest.mark.parametrize("character", ["\ud800", "\0"])
+@pytest.mark.parametrize("character", ["\uffff", "\0"])
 def test_a_token_with_characters_that_xml_has_not_is_answered(world: World, character: str) -> None:
     """Else a stranger could hold up the identity service, which waits for each answer."""
     code, message = world.refused(token(iss=character))
     assert (code, message[-1]) == ("InvalidIdentityToken", "\ufffd")
+
+
+def test_a_token_with_a_lone_surrogate_is_refused(world: World) -> None:
+    assert world.refused(token(name="\ud800"))[0] == "InvalidIdentityToken"
 
 
 def test_a_role_that_trusts_everybody_with_credentials_trusts_no_token(world: World) -> None:

@@ -217,6 +217,9 @@ function matches(event, { caller, kind }) {
 function eventOf({ EventName, EventTime, ReadOnly, Resources, Username, CloudTrailEvent }) {
     const { userIdentity: identity, errorCode } = JSON.parse(CloudTrailEvent);
     const role = identity.sessionContext?.sessionIssuer?.userName;
+    // Callers choose the names of their sessions. The subject of a token is verified.
+    const [subject] = Object.values(identity.sessionContext?.webIdFederationData?.attributes ?? {});
+    const named = [role, Username].filter(Boolean).join("/") + (subject ? ` (${subject})` : "");
     return {
         name: EventName,
         time: EventTime,
@@ -224,7 +227,7 @@ function eventOf({ EventName, EventTime, ReadOnly, Resources, Username, CloudTra
         keys: Resources.map((one) => one.ResourceName),
         user: Username,
         role,
-        caller: Username ? [role, Username].filter(Boolean).join("/") : `account ${identity.accountId}`,
+        caller: Username ? named : `account ${identity.accountId}`,
         error: errorCode,
         whole: CloudTrailEvent,
     };

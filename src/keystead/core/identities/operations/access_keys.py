@@ -10,6 +10,7 @@ from keystead.core.identities.operations.paging import page
 from keystead.core.identities.operations.subjects import conditions_of, operation, signer_or_subject, with_identity
 from keystead.core.identities.register import MOST_KEYS, Identity, LongTermKey
 from keystead.core.identities.session import iso_time
+from keystead.core.identities.session_ends import end_revived_sessions
 from keystead.core.policy.decision import AccessDenied
 from keystead.core.protocols.aws_query import iam_shapes
 from keystead.core.protocols.aws_query.rendering import Content
@@ -63,7 +64,11 @@ def _update(asked: Asked, request: iam_shapes.UpdateAccessKeyRequest) -> Done:
     before = _key(user, request.access_key_id)
     after = replace(before, active=request.status == _STATUSES[True])
     keys = tuple([after if key is before else key for key in user.keys])
-    return Done(stored=with_identity(asked.stored, user, replace(user, keys=keys)))
+    stored = with_identity(asked.stored, user, replace(user, keys=keys))
+    if after.active and not before.active:
+        ended = end_revived_sessions(stored.ended, asked.stored.identities, stored.identities, asked.now)
+        stored = replace(stored, ended=ended)
+    return Done(stored=stored)
 
 
 def _delete(asked: Asked, request: iam_shapes.DeleteAccessKeyRequest) -> Done:

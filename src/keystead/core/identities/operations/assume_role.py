@@ -41,7 +41,7 @@ def _assume_role(asked: Asked, request: AssumeRoleRequest) -> Done:
         tags=tags,
         transitive=(*inherited, *(request.transitive_tag_keys or ())),
         source_identity=source_identity,
-        **_past(caller, caller.attached.unique_id),
+        **_past(caller, caller.attached.unique_id, asked.now),
     )
 
 
@@ -54,13 +54,14 @@ def _refuse_unsupported(request: AssumeRoleRequest) -> None:
         raise decoding.invalid("ProvidedContexts and MinimumSessionTokenSize are not supported.")
 
 
-def _past(caller: Caller, unique_id: str) -> dict[str, object]:
+def _past(caller: Caller, unique_id: str, now: int) -> dict[str, object]:
     """Return what the new session says of where it comes from. The caller has this unique id."""
     before = caller.session
     if before is None:
         return {"origin": caller.access_key_id, "chain": (unique_id,)}
     chain = before.chain if unique_id in before.chain else (*before.chain, unique_id)
-    return {"origin": before.origin or before.key.id, "first": before.began, "chain": chain}
+    # The clock of the host that made the calling session may be ahead of this one.
+    return {"origin": before.origin or before.key.id, "first": min(before.began, now), "chain": chain}
 
 
 def _inherited_tags(caller: Caller) -> dict[str, str]:

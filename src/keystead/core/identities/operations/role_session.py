@@ -8,7 +8,14 @@ import msgspec
 from keystead.core.identities.managed_policies import texts_in_force
 from keystead.core.identities.operations.operation import Asked, Done, TrailEvent
 from keystead.core.identities.register import Identity
-from keystead.core.identities.session import SHORTEST, SIZE, StsSession, check_session, session_principal
+from keystead.core.identities.session import (
+    SHORTEST,
+    SIZE,
+    StsSession,
+    check_session,
+    describe_session,
+    session_principal,
+)
 from keystead.core.identities.session_ends import was_ended
 from keystead.core.policy.document import PolicyKind, parse
 from keystead.core.protocols.aws_query.decoding import invalid
@@ -79,7 +86,8 @@ def open_session(asked: Asked, role: Identity, request: RoleRequest, **members: 
         check_session(session, role)
     except UsageError as error:
         raise invalid(error.problem) from None
-    return Done(content=_content(session, role), session=session, events=(_event(session, role),))
+    event = TrailEvent("AssumeRole", role.arn, describe_session(session))
+    return Done(content=_content(session, role), session=session, events=(event,))
 
 
 def _seconds(wanted: int | None, role: Identity, session: StsSession) -> int:
@@ -127,10 +135,3 @@ def _content(session: StsSession, role: Identity) -> dict[str, Content]:
 def _share(session: StsSession) -> int:
     """Return how much of the space its policies and tags take, in per cent, rounded up."""
     return -(-session.size * 100 // SIZE)
-
-
-def _event(session: StsSession, role: Identity) -> TrailEvent:
-    details = {"accessKeyId": session.key.id, "sessionName": session.name, "origin": session.origin}
-    if session.source_identity:
-        details["sourceIdentity"] = session.source_identity
-    return TrailEvent("AssumeRole", role.arn, details)

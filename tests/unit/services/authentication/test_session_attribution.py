@@ -1,0 +1,77 @@
+"""Audit trails say who was behind a session, whatever name the caller gave it."""
+
+import json
+
+from keystead.core.audit.blocks import Use, UseBlock, recorded_claims
+from keystead.core.identities.differences import differences
+from keystead.core.identities.register import find_identity
+from keystead.core.identities.session import iso_time
+from keystead.core.protocols.proof import StandingClaims
+from keystead.identifiers import OperatorId
+from tests.simulators.identity_clients import ACCOUNT
+from tests.simulators.identity_trail import written
+from tests.simulators.simulated_host import START
+from tests.unit.core.audit.test_events import told
+from tests.unit.services.authentication.test_web_identity import ARN, GITHUB, SUBJECT, World
+
+NEXT_ROLE = f"arn:aws:iam::{ACCOUNT}:role/next"
+
+
+def create_next_role(world, trusted):
+    statement = {"Effect": "Allow", "Principal": {"AWS": trusted}, "Action": "sts:*"}
+    world.iam.create_role(RoleName="next", AssumeRolePolicyDocument=json.dumps({"Statement": statement}))
+
+
+def read_key(response):
+    return tuple(response["Credentials"][name] for name in ("AccessKeyId", "SecretAccessKey", "SessionToken"))
+
+
+def record_key_use(world, key):
+    """Return the event that a module's trail has when these credentials use a key."""
+    holder = world.credentials.find(key[0], key[2].encode()).holder
+    claims = StandingClaims(
+        holder.principal, ACCOUNT, "eu-central-1", "Decrypt", OperatorId(bytes(16)), {**holder.context}, holder.attached
+    )
+    return told(UseBlock(START, (recorded_claims(claims),), (), (Use(bytes(16), 0, (), (), ""),)))
+
+
+def test_key_events_show_the_verified_subject_through_a_chain():
+    world = World()
+    create_next_role(world, ARN)
+    first = read_key(world.take())
+    sts = world.client("sts", first)
+    second = read_key(sts.assume_role(RoleArn=NEXT_ROLE, RoleSessionName="colleague", SourceIdentity="ada"))
+    for key in (first, second):
+        context = record_key_use(world, key)["userIdentity"]["sessionContext"]
+        assert context["webIdFederationData"] == {"federatedProvider": GITHUB, "attributes": {f"{GITHUB}:sub": SUBJECT}}
+    assert context["sourceIdentity"] == "ada"
+
+
+def test_both_trails_describe_a_session_of_a_user():
+    world = World()
+    user = world.iam.create_user(UserName="ada")["User"]
+    create_next_role(world, user["Arn"])
+    key = world.iam.create_access_key(UserName="ada")["AccessKey"]
+    response = world.client("sts", (key["AccessKeyId"], key["SecretAccessKey"])).assume_role(
+        RoleArn=NEXT_ROLE, RoleSessionName="bob", Tags=[{"Key": "team", "Value": "pay"}], TransitiveTagKeys=["team"]
+    )
+    assert record_key_use(world, read_key(response))["additionalEventData"]["sessionOrigin"] == user["UserId"]
+    assert written(world.log)[1][-1].use.contexts[0] == {
+        "accessKeyId": response["Credentials"]["AccessKeyId"],
+        "sessionName": "bob",
+        "origin": key["AccessKeyId"],
+        "expires": response["Credentials"]["Expiration"].strftime("%Y-%m-%dT%H:%M:%SZ"),
+        "mfaAuthenticated": "false",
+        "transitiveTagKeys": "team",
+        "tag:team": "pay",
+    }
+
+
+def test_the_identity_trail_says_whose_sessions_were_ended():
+    store = World().credentials
+    for name, shown in ((find_identity(store.register, ARN).unique_id, ARN), (f"{GITHUB}|ada", f"{GITHUB}|ada")):
+        before = store.stored
+        store.end_sessions(name, START, START)
+        assert differences(before, store.stored) == {
+            "register": {"change": "ended sessions", f"endedSessions:{shown}": iso_time(START)}
+        }
