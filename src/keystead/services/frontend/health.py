@@ -66,14 +66,15 @@ class HealthCheck:
         self._health = Health(modules=False, authentication=False, repository=False)
         self._expires = float("-inf")
         self.has_failed = False
-        """Whether the last check found that requests cannot be served."""
+        """Whether the last check found that keys cannot be used, or cannot be changed."""
 
     async def health(self) -> Health:
         """Return what works in all regions, at most ``MAX_AGE`` ago."""
         async with self._lock:
             if self._clock.monotonic() >= self._expires:
                 self._health = await self._check()
-                self.has_failed = not self._health.keys_can_be_used
+                # Without a primary this host may be cut off from the others, which could change keys for its clients.
+                self.has_failed = not (self._health.keys_can_be_used and self._health.primary)
                 self._expires = self._clock.monotonic() + MAX_AGE
             return self._health
 
