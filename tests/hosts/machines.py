@@ -1,19 +1,23 @@
 """Machines that boot a systemd of their own, each with its own disk and network, in containers of systemd-nspawn.
 
-A machine has this machine's ``/usr`` under its own changes, and so every program that is installed here. It has nothing
-else of this machine, and starts no service unless a test enables it. Its mounts are in a namespace of its own and its
-processes end with the test, so any number of tests can have machines at once.
+Unless its disk has a system of its own, a machine has this machine's ``/usr`` under its own changes, and so every
+program that is installed here. It has nothing else of this machine, and starts no service unless a test enables it. Its
+mounts are in a namespace of its own and its processes end with the test, so any number of tests can have machines at
+once.
 """
 
+import errno
+import fcntl
 import os
 import pwd
 import resource
 import shlex
 import signal
+import struct
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from uuid import uuid4
 
@@ -28,6 +32,9 @@ _OF_THIS_MACHINE = ("alternatives", "dbus-1", "debian_version", "group", "ld.so.
 _OF_THIS_MACHINE += ("pam.d", "passwd", "python3*", "security", "ssl/openssl.cnf")
 """What the programs in ``/usr`` need of ``/etc``."""
 _MASKED = ("console-getty.service", "getty-static.service", "systemd-logind.service")
+_EXT4_IOC_SHUTDOWN = 0x8004587D
+_EXT4_GOING_FLAGS_NOLOGFLUSH = 2
+_EXT4_BLOCK_BYTES = 4096
 _PARENT = ThreadPoolExecutor(1)
 """Starts all machines. They are killed when the thread that started them ends, which this one does last."""
 
@@ -35,21 +42,25 @@ _PARENT = ThreadPoolExecutor(1)
 class Disk:
     """The files of a machine: a folder with what differs from another disk, which must not change any more."""
 
-    def __init__(self, folder: Path, base: "Disk | None" = None) -> None:
-        """Use a folder, which may have the files of an earlier use. Without a base, it begins with a bare system."""
+    def __init__(self, folder: Path, base: "Disk | None" = None, system: Path | None = None) -> None:
+        """Use a folder, which may have the files of an earlier use.
+
+        Without a base, it begins with the root file system in ``system``, or else with a bare system.
+        """
         self.folder, self._base = folder, base
+        self.system: Path | None = system if base is None else base.system
+        self._writable = folder
         self.files = folder / "files"
         """What was written outside of ``/usr``. Change it only while no machine uses the disk."""
         if not folder.exists():
             for name in ("files", "files.work", "usr", "usr.work", "empty", "mounted"):
                 (folder / name).mkdir(parents=True)
-            if base is None:
+            if base is None and system is None:
                 _make_bare_system(self.files)
 
     def container(self, *arguments: str) -> list[str]:
         """Return the command that runs systemd-nspawn on this disk."""
         root = self.folder / "mounted"
-        mounts = [self._overlay("files", self.folder / "empty", root), self._overlay("usr", Path("/usr"), root / "usr")]
         container = ["systemd-nspawn", "--quiet", f"--directory={root}", "--register=no", "--keep-unit"]
         container += [
             f"--machine=keystead-{uuid4().hex}",
@@ -58,12 +69,18 @@ class Disk:
             "--resolv-conf=off",
             *arguments,
         ]
-        script = " && ".join([*mounts, f"exec {shlex.join(container)}"])
+        script = " && ".join([*self._list_mount_commands(root), f"exec {shlex.join(container)}"])
         return ["setpriv", "--pdeathsig=KILL", "unshare", "--mount", "sh", "-c", script]
+
+    def _list_mount_commands(self, root: Path) -> list[str]:
+        return [
+            self._overlay("files", self.system or self.folder / "empty", root),
+            self._overlay("usr", (self.system or Path("/")) / "usr", root / "usr"),
+        ]
 
     def _overlay(self, part: str, lowest: Path, place: Path) -> str:
         lower = ":".join(map(str, (*(one / part for one in self._bases()), lowest)))
-        options = f"lowerdir={lower},upperdir={self.folder / part},workdir={self.folder / part}.work"
+        options = f"lowerdir={lower},upperdir={self._writable / part},workdir={self._writable / part}.work"
         return shlex.join(["mount", "-t", "overlay", "overlay", "-o", options, str(place)])
 
     def _bases(self) -> Iterator[Path]:
@@ -71,6 +88,64 @@ class Disk:
         while base is not None:
             yield base.folder
             base = base._base  # noqa: SLF001 - of this class
+
+
+class Ext4Disk(Disk):
+    """A disk with a file system of its own, so that it can be full, and a power cut loses what was not flushed.
+
+    It is mounted only in the namespace of the container, so its methods take the ID of that process.
+    """
+
+    def __init__(self, folder: Path, base: Disk, size_bytes: int) -> None:
+        """Format a sparse file in a new folder."""
+        super().__init__(folder, base)
+        self._image, self._writable = folder / "ext4.img", folder / "ext4"
+        self._writable.mkdir()
+        with self._image.open("wb") as image:
+            image.truncate(size_bytes)
+        subprocess.run(["mkfs.ext4", "-q", "-m", "0", "-E", "lazy_journal_init=1", self._image], check=True)
+
+    def _list_mount_commands(self, root: Path) -> list[str]:
+        folders = [str(self._writable / name) for name in ("files", "files.work", "usr", "usr.work")]
+        return [
+            shlex.join(["mount", "-o", "loop,noinit_itable", str(self._image), str(self._writable)]),
+            shlex.join(["mkdir", "-p", *folders]),
+            *super()._list_mount_commands(root),
+        ]
+
+    def drop_unflushed_data(self, container_pid: int) -> None:
+        """Shut the file system down without writing its cached data or its journal."""
+        mount_point = os.open(self._find_mount_point(container_pid), os.O_RDONLY)
+        try:
+            fcntl.ioctl(mount_point, _EXT4_IOC_SHUTDOWN, struct.pack("I", _EXT4_GOING_FLAGS_NOLOGFLUSH))
+        finally:
+            os.close(mount_point)
+
+    def wait_until_unmounted(self) -> None:
+        """Return when the loop device is gone. Until then, a new mount would get the file system that was shut down."""
+        wait_until(lambda: not subprocess.check_output(["losetup", "--associated", self._image]))
+
+    def fill(self, container_pid: int) -> None:
+        """Allocate every free block to a file that the machine does not see."""
+        with (self._find_mount_point(container_pid) / "filler").open("ab") as filler:
+            chunk_bytes = 1 << 30
+            while chunk_bytes >= _EXT4_BLOCK_BYTES:
+                try:
+                    os.posix_fallocate(filler.fileno(), os.fstat(filler.fileno()).st_size, chunk_bytes)
+                except OSError as error:
+                    if error.errno != errno.ENOSPC:
+                        raise
+                    chunk_bytes //= 2
+
+    def free(self, container_pid: int) -> None:
+        """Undo ``fill``."""
+        (self._find_mount_point(container_pid) / "filler").unlink()
+
+    def _find_mount_point(self, container_pid: int) -> Path:
+        mount_point = Path(f"/proc/{container_pid}/root{self._writable}")
+        # Without the mount, this path is on the test machine's own disk, which must be neither filled nor shut down.
+        assert mount_point.stat().st_dev != self.folder.stat().st_dev, f"{self._image} is not mounted"
+        return mount_point
 
 
 def _make_bare_system(root: Path) -> None:
@@ -156,13 +231,36 @@ class Machine:
         wait_until(has_started)
 
     def lose_power(self) -> None:
-        """End all its processes at once, if it is on. Its network still answers, unless that is unplugged first."""
+        """End all its processes at once, if it is on. Its network still answers, unless that is unplugged first.
+
+        An ``Ext4Disk`` loses what was not flushed.
+        """
         if self._running is not None:
             (container, group), self._running = self._running, None
+            if isinstance(self._disk, Ext4Disk) and container.poll() is None:
+                self._disk.drop_unflushed_data(container.pid)
             for child in psutil.Process(container.pid).children() if container.poll() is None else ():
                 child.send_signal(signal.SIGKILL)
             container.wait()
             group.remove()
+            if isinstance(self._disk, Ext4Disk):
+                self._disk.wait_until_unmounted()
+
+    @contextmanager
+    def fill_disk(self) -> Iterator[None]:
+        """Leave no free block on its ``Ext4Disk`` within the block, during which it must stay on."""
+        assert isinstance(self._disk, Ext4Disk)
+        assert self._running is not None
+        container, _ = self._running
+        self._disk.fill(container.pid)
+        try:
+            yield
+        finally:
+            self._disk.free(container.pid)
+
+    def list_processes(self) -> list[psutil.Process]:
+        """Return all its processes except systemd itself."""
+        return psutil.Process(self._systemd).children(recursive=True)
 
     def attempt(self, command: str, typed: bytes = b"") -> subprocess.CompletedProcess[str]:
         """Run a line of bash as root in ``/root``; ``stdout`` of the result has all that a terminal would show."""

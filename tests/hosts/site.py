@@ -18,7 +18,7 @@ from tests.acceptance.production_hosts import patiently
 from tests.acceptance.service import REPOSITORY
 from tests.certificates import for_localhost
 from tests.hosts import pages
-from tests.hosts.machines import Disk, Machine, can_lock_memory
+from tests.hosts.machines import Disk, Ext4Disk, Machine, can_lock_memory
 from tests.postgresql import programs
 
 DOMAIN = "example"
@@ -42,8 +42,12 @@ _FOUNDING = re.compile(r"\bkeystead (init|join) .*")
 class Site:
     """Machines in a network that leads nowhere else. The thread that makes the site is a client in it."""
 
-    def __init__(self, folder: Path, image: Disk, stack: ExitStack) -> None:
-        """Its machines begin with the files of ``image``, and end with the stack."""
+    def __init__(self, folder: Path, image: Disk, stack: ExitStack, disk_bytes: int | None = None) -> None:
+        """Its machines begin with the files of ``image``, and end with the stack.
+
+        With ``disk_bytes``, each has an ``Ext4Disk`` of that size.
+        """
+        self._disk_bytes = disk_bytes
         self._folder, self._image, self._stack = folder, image, stack
         self._numbers = count(11)
         self.network = Network()
@@ -70,7 +74,8 @@ class Site:
             self.machines[name].lose_power()
             self.network.remove(name)
         number = next(self._numbers)
-        address, disk = f"10.77.0.{number}", Disk(self._folder / str(number), image or self._image)
+        address, folder, base = f"10.77.0.{number}", self._folder / str(number), image or self._image
+        disk = Disk(folder, base) if self._disk_bytes is None else Ext4Disk(folder, base, self._disk_bytes)
         machine = self.machines[name] = Machine(name, address, disk, self.network.join(name, address))
         self._stack.callback(self._end, machine)
         machine.boot()
