@@ -7,7 +7,7 @@ under it (``spec/register.md``).
 """
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 from keystead.core.ports import Disk, Randomness
 from keystead.errors import FormatError, SealError, UnknownSealingKey
@@ -233,6 +233,20 @@ def opened(sealed: bytes, key: Secret, label: Label) -> bytes:
     header = _header_of(sealed)
     nonce, ciphertext = sealed[len(header) : len(header) + NONCE], sealed[len(header) + NONCE :]
     return unseal(key.view, label, nonce, ciphertext, header)
+
+
+class Header(NamedTuple):
+    """What can be read of a sealed file without its key. It is not authenticated then."""
+
+    key_id: bytes
+    """Empty if the file does not name its key."""
+    generation: int
+
+
+def parse_header(sealed: bytes) -> Header:
+    """Return the header of a sealed file; raises FormatError."""
+    fields = _header_of(sealed)[1:]
+    return Header(fields[:-_GENERATION], int.from_bytes(fields[-_GENERATION:], "big"))
 
 
 def _header_of(sealed: bytes) -> bytes:

@@ -14,6 +14,8 @@ class Label(bytes, Enum):
     AUDIT_TRAIL = b"keystead/v1/audit-trail"
     AUDIT_TRAIL_TAG = b"keystead/v1/audit-trail-tag"
     AUTHENTICATION_CHALLENGE = b"keystead/v1/authentication-challenge"
+    BACKUP_SEGMENT = b"keystead/v1/backup-segment"
+    BACKUP_STREAM_ID = b"keystead/v1/backup-stream-id"
     BUCKET = b"keystead/v1/bucket"
     CIPHERTEXT_SERIES = b"keystead/v1/ciphertext-series"
     CREDENTIALS = b"keystead/v1/credentials"
