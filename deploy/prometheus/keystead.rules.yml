@@ -30,6 +30,21 @@ groups:
           summary: Somebody altered records in the repository, and {{ $labels.member }} refused them.
           next_step: Find out who wrote to the repository, then restore it from a backup (docs/how-to/health-and-metrics.md).
 
+      - alert: KeysteadChangesLost
+        expr: keystead_lost_changes > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The database has gone back in time and lacks {{ $value }} changes. Affected keys and most changes are refused.
+          next_step: Run "keystead repository losses", then "keystead repository recover" (docs/how-to/recover-lost-changes.md).
+
+      - alert: KeysteadJournalCopyFailing
+        expr: keystead_journal_copy_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot update its copy of the change journal, so it may not notice lost changes.'
+          next_step: Look for journal_not_copied in the coordinator's log (docs/how-to/recover-lost-changes.md).
+
       - alert: KeysteadNoPrimary
         # A failover takes less.
         expr: keystead_database_standby_in_use == 1

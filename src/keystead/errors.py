@@ -523,6 +523,14 @@ class FencedError(RepositoryError):
     """The domain key accepts no new records."""
 
 
+class ChangesStopped(RepositoryError):
+    """The database has lost changes, and accepts no others until an operator recovers them or accepts the loss."""
+
+
+class KeyRolledBack(RepositoryError):
+    """The database has lost changes of this key, so its stored state must not be used."""
+
+
 class LeaseLost(RepositoryError):
     """Another process has taken over the part of this one."""
 

@@ -48,7 +48,7 @@ PATIENCE: Final = 300.0
 OF_COORDINATOR: Final = frozenset(
     {
         Step.DECISION, Step.PROMISE, Step.INSTALLATION, Step.ABANDONMENT, Step.RELEASE, Step.BURIAL, Step.STAGE,
-        Step.ADMISSION, Step.FENCE, Step.ROTATION, Step.ROTATION_CHANGE, Step.RESEALING,
+        Step.ADMISSION, Step.FENCE, Step.ROTATION, Step.ROTATION_CHANGE, Step.RESEALING, Step.JOURNAL,
     }
 )  # fmt: skip
 OF_MODULE: Final = frozenset({Step.MODULE_FILE, Step.SLOT_PREPARATION, Step.SLOT_DESTRUCTION, Step.AUDIT})

@@ -62,7 +62,7 @@ class SlowRepository(KeyReader, KeyWriter):
         """Return the number of keys."""
         return await self._repository.count()
 
-    async def apply(self, change: Change) -> None:
+    async def apply(self, change: Change, **_: bool) -> None:
         """Apply the change, and acknowledge it after a delay."""
         await asyncio.sleep(self._latency())
         for key in change.keys:

@@ -117,7 +117,7 @@ class MemoryKeyRepository(KeyReader, HeadReader, KeyWriter, DomainKeyFence, Rema
         """Return the number of keys that were not deleted."""
         return sum(self._state.living.values())
 
-    async def apply(self, change: Change) -> None:
+    async def apply(self, change: Change, **_: bool) -> None:
         """Apply a change atomically."""
         following = self._following()
         for key in change.keys:

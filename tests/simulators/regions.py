@@ -55,7 +55,7 @@ class StoppingRepository(MemoryKeyRepository):
         super().__init__()
         self.writes = writes
 
-    async def apply(self, change: Change) -> None:
+    async def apply(self, change: Change, **_: bool) -> None:
         """Write, unless the writer was killed."""
         if self.writes.left <= 0:
             raise RepositoryUnavailable("the process that writes has stopped")

@@ -14,6 +14,7 @@ from keystead.admin import database_servers, next_steps, units
 from keystead.admin.console import ago, command, plain_console, table_of
 from keystead.admin.database_servers import ServerReport
 from keystead.admin.domain.documents import DomainSource, read_domain
+from keystead.admin.lost_changes import find_loss_problems
 from keystead.admin.next_steps import Problem
 from keystead.core import metrics
 from keystead.core.clocks import TOLERATED
@@ -127,7 +128,7 @@ async def _report(data: Path) -> ServiceStatus:
     parts = await working_parts(endpoint.host or url.hostname or "", url.port or 0, tls=url.scheme == "https")
     servers, of_servers = await _servers(repository)
     try:
-        (keys, closed, backup), refused = await _keys(), []
+        (keys, closed, backup), refused = await _keys(data), []
     except RepositoryError as error:
         keys, closed, backup = None, [], None
         is_unnoticed = is_url(repository) and parts.get("repository") and parts.get("primary", True)
@@ -192,16 +193,16 @@ async def _further_roles() -> dict[str, Report | None]:
     return await read_reports(UnixNetwork(), further)
 
 
-async def _keys() -> tuple[int, list[Problem], BackupReport | None]:
+async def _keys(data: Path) -> tuple[int, list[Problem], BackupReport | None]:
     """Return the number of keys, why some cannot be used, and the last backup; raises RepositoryError."""
     async with opened(data_directory.repository_of(Path())) as database:
         count, homes = await SqlKeyReader(database).count(), await homes_of_heads(database)
-        taken = await last_backup(database)
+        taken, losses = await last_backup(database), await find_loss_problems(database, data)
     try:
         state = read_domain(DomainSource(data=Path())).state
     except OperatorError:  # which is among the warnings
-        return count, [], None
-    closed = [Problem(*one) for one in closed_keys(homes, state)]
+        return count, losses, None
+    closed = [*losses, *(Problem(*one) for one in closed_keys(homes, state))]
     if taken is None:
         return count, closed, None
     needed, alive = taken[1], {entry.id for entry in state.domain_keys}

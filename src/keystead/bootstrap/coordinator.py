@@ -26,19 +26,28 @@ from keystead.identifiers import DomainId
 from keystead.persistence import domain_directory, domain_tokens, key_reader, key_writer, schema
 from keystead.persistence.database import Database
 from keystead.persistence.engine import display_name, is_url, open_database, until_listed, upgrade
+from keystead.persistence.journal_copy import JournalCopy, build_copy_path
 from keystead.persistence.lease import Lease
 from keystead.persistence.measured import MeasuredDatabase
 from keystead.persistence.rewrapping import SqlRemainingKeysReader, SqlRewrapWriter
 from keystead.persistence.rotations import SqlRotationRepository
 from keystead.primitives.process import harden_process
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.coordinator import format_levels, forwarded_changes, key_maintenance, server, standby
+from keystead.services.coordinator import (
+    domain_rollback,
+    format_levels,
+    forwarded_changes,
+    key_maintenance,
+    server,
+    standby,
+)
 from keystead.services.coordinator.domain_key_rotation.machine_operator import MachineOperator
 from keystead.services.coordinator.domain_key_rotation.orders import RotationHandler
 from keystead.services.coordinator.domain_key_rotation.rewrapping import Pace, Rewrapper
 from keystead.services.coordinator.domain_key_rotation.rotator import RotationPolicy, RotationRepositories, Rotator
 from keystead.services.coordinator.installation import installer, ledger, rebuilding
 from keystead.services.coordinator.installation.coordinator import Coordinator, Reporter
+from keystead.services.coordinator.journal_keeper import JournalKeeper
 from keystead.services.coordinator.monitoring import Monitoring, problem_of_keys, samples_of_backup, webhooks_at
 from keystead.transport import connected_modules, module_client, unix
 from keystead.transport.frame_client import FrameClient
@@ -115,19 +124,19 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
     if is_url(configuration.repository):
         await _warn_about_losses(configuration.repository, log)
     measured_database = MeasuredDatabase(open_database(configuration.repository))
-    database = Lease(
-        measured_database,
-        _LEAD,
-        configuration.name or socket.gethostname(),
-        is_contended=is_url(configuration.repository),
-    )
+    name = configuration.name or socket.gethostname()
+    database = Lease(measured_database, _LEAD, name, is_contended=is_url(configuration.repository))
+    journal_copy = JournalCopy(build_copy_path(Path(configuration.operator_key), configuration.domain))
+    is_member = partial(_is_member, configuration, measured_database)
+    journal = JournalKeeper(measured_database, journal_copy, name, is_member, HostClock(), log.rarely)
+    keeping_journal = asyncio.create_task(journal.run())
     publishing = asyncio.create_task(
         format_levels.publish(
             schema.SqlLevelRepository(measured_database), HostDisk(Path(configuration.domain_directory), public=True)
         )
     )
     stopped = asyncio.create_task(until_stopped())
-    watched_parts = WatchedParts()
+    watched_parts = WatchedParts(measured=[journal.samples])
 
     def leader() -> str | None:
         return load_role(config, CoordinatorConfiguration).others.get(database.other_holder)
@@ -154,10 +163,18 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
         ):
             if await standby.until_leading(database, network, configuration.listen, leader, stopped):
                 log.info("leads")
-                await _lead(config, configuration, database, network, stopped, log, watched_parts)
+                await _lead(config, configuration, database, network, stopped, log, watched_parts, journal)
     finally:
         publishing.cancel()
+        keeping_journal.cancel()
+        await journal_copy.close()
         await database.close()
+
+
+async def _is_member(configuration: CoordinatorConfiguration, database: Database) -> bool:
+    disk = HostDisk(Path(configuration.domain_directory), public=True)
+    documents = domain_directory.DomainDirectory(disk, DomainId(bytes.fromhex(configuration.domain)))
+    return await domain_rollback.is_listed(operator_identity(configuration.operator_key).operator, documents, database)
 
 
 async def _lead(
@@ -168,6 +185,7 @@ async def _lead(
     stopped: asyncio.Task[None],
     log: Log,
     watched_parts: WatchedParts,
+    journal: JournalKeeper,
 ) -> None:
     """Coordinate the domain until this process is stopped, or another coordinator has taken over.
 
@@ -189,6 +207,12 @@ async def _lead(
             f"the token repository does not continue the genesis: {refusal}", "restore the repository from a backup"
         ) from refusal
     rotation = rotation_parts(configuration, coordinator, database, network, clock, randomness, log.info)
+
+    async def check_installation(entry: ledger.Entry) -> None:
+        await journal.check_domain_change(entry.successor.request.change)
+        await rotation.rotator.check_installation(entry)
+
+    coordinator.objections = check_installation
     async with asyncio.TaskGroup() as tasks:
         installers = installer.Installers(
             lambda address: installer.Installer(
@@ -241,7 +265,11 @@ async def _lead(
         lasting += map(tasks.create_task, (clients.run(), monitoring.run(), sweep.run(), levels.run(), following))
         lasting.append(tasks.create_task(forwarded.run()))
         lost = tasks.create_task(database.until_lost())
-        await asyncio.wait((stopped, lost), return_when=asyncio.FIRST_COMPLETED)
+        rolled_back = tasks.create_task(domain_rollback.wait_for_lost_versions(coordinator.ledger, database))
+        await asyncio.wait((stopped, lost, rolled_back), return_when=asyncio.FIRST_COMPLETED)
+        if rolled_back.done():
+            log.error("domain_versions_lost")  # the next start stores them again, from the domain's documents
+        rolled_back.cancel()
         if lost.done():
             log.warning("lead_lost")  # the next start waits for the lead again
         lost.cancel()

@@ -1,5 +1,6 @@
-"""``keystead repository``: where the repository of keys and domain tokens is."""
+"""``keystead repository``: moves the database with the keys, and recovers changes that it has lost."""
 
+from pathlib import Path
 from typing import Annotated
 
 import typer
@@ -21,3 +22,40 @@ def move(
     from keystead.admin.repository import move_repository
 
     raise typer.Exit(move_repository(url, data, as_json=as_json))
+
+
+@app.command()
+def losses(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
+    """Show the committed changes that the database has lost, and the affected keys."""
+    from keystead.admin.lost_changes import show_losses
+
+    raise typer.Exit(show_losses(data, as_json=as_json))
+
+
+@app.command()
+def recover(
+    *,
+    copy: Annotated[
+        Path | None,
+        typer.Option("--from", metavar="FILE", help="Also use this copy of the journal, such as a removed host's."),
+    ] = None,
+    data: Data = DEFAULT_DATA,
+    as_json: AsJson = False,
+) -> None:
+    """Put lost changes back into the database, from the hosts' copies of the change journal."""
+    from keystead.admin.lost_changes import recover as recover_changes
+
+    raise typer.Exit(recover_changes(data, copy, as_json=as_json))
+
+
+@app.command()
+def accept_loss(
+    *,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
+    data: Data = DEFAULT_DATA,
+    as_json: AsJson = False,
+) -> None:
+    """Give up the changes that the database has lost, and resume service without them."""
+    from keystead.admin.lost_changes import accept_loss as accept
+
+    raise typer.Exit(accept(data, yes=yes, as_json=as_json))

@@ -36,6 +36,8 @@ class Step(StrEnum):
     """The key repository stops accepting records under a domain key."""
     KEY_CHANGE = "key-change"
     """The key repository stores a change of a customer's key."""
+    JOURNAL = "journal"
+    """A coordinator moves pending changes into the change journal."""
     ROTATION = "rotation"
     """The coordinator stores a new rotation."""
     ROTATION_CHANGE = "rotation-change"

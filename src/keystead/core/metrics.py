@@ -168,6 +168,18 @@ BACKUP_TAKEN: Final = _coordinator(
 BACKUP_RESTORABLE: Final = _coordinator(
     "gauge", "keystead_backup_restorable", "1 if there is a backup, and no domain key that it needs was dropped"
 )
+LOST_CHANGES: Final = _metric(
+    "coordinator",
+    "gauge",
+    "keystead_lost_changes",
+    "Committed changes of keys that the database lacks, until an operator recovers them or accepts the loss",
+)
+JOURNAL_FAILING: Final = _metric(
+    "coordinator",
+    "gauge",
+    "keystead_journal_copy_failing",
+    "1 while this host cannot update its copy of the change journal, and so may not notice a loss",
+)
 ROTATION_OPEN: Final = _coordinator("gauge", "keystead_rotation_open", "1 while a rotation is unfinished")
 ROTATION_STUCK: Final = _coordinator(
     "gauge", "keystead_rotation_stuck", "1 while a rotation cannot go on, for instance because a quorum has to sign"

@@ -37,6 +37,8 @@ LAST_USE_WITHIN: Final = 1.0
 """Seconds for which a request waits until its use is written, if the database has standbys.
 
 The primary may be lost, or wait for a standby that is."""
+REVOKING_OPERATIONS: Final = frozenset({"DisableKey", "RetireGrant", "RevokeGrant"})
+"""Operations that only take access away, and so work even while the database lacks changes."""
 _STEP: Final = 0.004
 """Seconds by which the longest backoff grows with each attempt."""
 _BYTE: Final = 256
@@ -235,7 +237,7 @@ class Execution:
     async def _write_change(self, change: Change, operation: Operation) -> bool:
         """Write a requested change; return False if a concurrent change won."""
         try:
-            await self._writer.apply(change)
+            await self._writer.apply(change, revokes_access=operation.name in REVOKING_OPERATIONS)
         except (errors.ConflictError, errors.FencedError):
             return False
         except errors.DuplicateError:

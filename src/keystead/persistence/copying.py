@@ -31,6 +31,9 @@ TABLES: Final = (
     "domain_key_usage",
     "backups",
     "registers",
+    "journal_pending",
+    "journal",
+    "lost_changes",
     "alembic_version",
 )
 """All tables, each after those that it refers to; the last one has the format level. ``writers`` and ``leases`` only
@@ -46,6 +49,9 @@ PRAGMA cache_size = -65536;  -- KiB
 """
 _READ_ALL: Final = "SET LOCAL cursor_tuple_fraction = 1"
 """Otherwise the server would look up every row in an index, in order to return the first ones soon."""
+_CONTINUE_PENDING_IDS: Final = """
+SELECT setval(pg_get_serial_sequence('journal_pending', 'id'), coalesce(max(id), 0) + 1, false) FROM journal_pending
+"""
 _FORGET_LEVEL: Final = "DELETE FROM alembic_version"
 
 
@@ -65,6 +71,7 @@ async def move_to_postgresql(source: Path, url: str) -> int:
                 columns = _columns(reading, table)
                 for rows in _batches(reading, table, columns):
                     await target.copy_records_to_table(table, records=rows, columns=columns)
+        await target.execute(_CONTINUE_PENDING_IDS)
         keys: int = await target.fetchval("SELECT count(*) FROM keys")
     return keys
 

@@ -5,10 +5,12 @@ from typing import Final
 
 from keystead.core.keys.record import ALIASES, GRANTS, TAGS, KeyRecord, Owner
 from keystead.core.keys.repository import HeadReader, KeyReader
-from keystead.errors import RecordError
+from keystead.errors import KeyRolledBack, RecordError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region
 from keystead.persistence.database import Queries, Rows
 
+ROLLED_BACK: Final = "rolled_back"
+"""Kind of the attachment that marks a key whose changes are missing. Reading it costs no further lookup."""
 RECORD: Final = """
 SELECT '', NULL, head, account, region FROM keys WHERE key_id = ?
 UNION ALL SELECT '', version, token, NULL, NULL FROM key_tokens WHERE key_id = ?
@@ -49,7 +51,7 @@ class SqlKeyReader(KeyReader, HeadReader):
         self._database = database
 
     async def record(self, key_id: KeyId, owner: Owner | None = None) -> KeyRecord | None:
-        """Return one key; raises RecordError too, if a column has a value of the wrong type."""
+        """Return one key; also raises KeyRolledBack, and RecordError if a column has a value of the wrong type."""
         rows = await self._database.fetch(RECORD, (key_id, key_id, key_id))
         return _record(rows, owner) if rows else None
 
@@ -118,6 +120,8 @@ def _record(rows: Rows, owner: Owner | None) -> KeyRecord | None:
             head = _octets(content)
         else:
             tokens[_number(version)] = _octets(content)
+    if ROLLED_BACK in attachments:
+        raise KeyRolledBack("the database has lost changes of the key: see keystead status")
     return KeyRecord(head, tokens, attachments)
 
 

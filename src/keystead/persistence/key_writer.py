@@ -1,14 +1,16 @@
-"""Writes the key repository. One transaction compares, replaces, and checks the fence of domain keys."""
+"""Writes the key repository. One transaction checks the fence, compares, replaces, and records the change."""
 
 from functools import partial
 from typing import Final
 
 from keystead.core.failpoints import Step, durable
+from keystead.core.journal import CHANGE_CODEC, KeyRemoved, KeysChanged
 from keystead.core.keys.record import GRANTS, UNLIMITED, AliasChange, Change, KeyChange, Owner
 from keystead.core.keys.repository import DomainKeyFence, KeyWriter
 from keystead.errors import ConflictError, DuplicateError, FencedError, QuotaExceeded
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.persistence.database import ConstraintViolation, Database, Statement, Transaction, Work
+from keystead.persistence.journal_pending import ChangeRecorder, execute_recording, require_recorded
 from keystead.primitives.digest import sha256
 
 WRITABLE: Final = "SELECT writable FROM domain_keys WHERE id = ?"
@@ -55,15 +57,27 @@ class SqlKeyWriter(KeyWriter):
         """``most_keys`` is the limit for an account. It only applies to new keys."""
         self._database = database
         self._most_keys = most_keys
+        self._recorder = ChangeRecorder()
 
-    async def apply(self, change: Change) -> None:
+    async def apply(self, change: Change, *, revokes_access: bool = False) -> None:
         """Apply a change atomically."""
         counted = next(((key.account, key.region) for key in change.keys if not key.replaces), None)
-        await self._write(partial(_apply, change, self._most_keys), counted)
+        await self._write(partial(self._apply, change, revokes_access=revokes_access), counted)
 
     async def remove(self, key_id: KeyId, head: bytes) -> None:
         """Remove a key whose metadata record no module can open. It still counts for its account's limit."""
-        await self._write(partial(_remove, key_id, head))
+        await self._write(partial(self._remove, key_id, sha256(head)))
+
+    async def _apply(self, change: Change, transaction: Transaction, *, revokes_access: bool) -> None:
+        for key in change.keys:
+            await _check_fence(key, transaction)
+        content = CHANGE_CODEC.encode(KeysChanged(change))
+        recording = await self._recorder.build_statements(content, transaction, revokes_access=revokes_access)
+        await write_change(change, self._most_keys, recording, transaction)
+
+    async def _remove(self, key_id: KeyId, head_hash: bytes, transaction: Transaction) -> None:
+        await remove_key(key_id, head_hash, transaction)
+        await self._recorder.record(CHANGE_CODEC.encode(KeyRemoved(key_id, head_hash)), transaction)
 
     async def _write(self, work: Work[None], counted: Owner | None = None) -> None:
         """Write a change; ``counted`` is the owner of a new key, whose number of keys each of his new keys changes."""
@@ -88,20 +102,26 @@ class SqlDomainKeyFence(DomainKeyFence):
             await self._database.write(lambda transaction: transaction.execute(FENCE, (domain_key,)))
 
 
-async def _apply(change: Change, most_keys: int, transaction: Transaction) -> None:
+async def write_change(change: Change, most_keys: int, recording: list[Statement], transaction: Transaction) -> None:
+    """Write the records of a change, and run the statements that record it; raises as ``KeyWriter.apply`` does."""
+    # Recording together with the key saves a round trip. But an alias may become free only while this transaction runs,
+    # and the journal must have the change that freed it first.
+    records_with_key = len(change.keys) == 1 and not change.aliases
     for key in change.keys:
-        await _check_fence(key, transaction)
-        await _put_key(key, most_keys, transaction)
+        await _put_key(key, most_keys, recording if records_with_key else [], transaction)
         for version in key.removed:
             await transaction.execute(REMOVE_VERSION, (key.key_id, version))
         if GRANTS in key.attachments:
             await _put_retirers(key, transaction)
     for alias in change.aliases:
         await _put_alias(alias, transaction)
+    if not records_with_key:
+        await execute_recording(recording, transaction)
 
 
-async def _remove(key_id: KeyId, head: bytes, transaction: Transaction) -> None:
-    if not await transaction.fetch_locked(IS_HEAD, (key_id, sha256(head))):
+async def remove_key(key_id: KeyId, head_hash: bytes, transaction: Transaction) -> None:
+    """Delete all rows of a key; raises ConflictError unless its metadata record has this hash."""
+    if not await transaction.fetch_locked(IS_HEAD, (key_id, head_hash)):
         raise ConflictError("the key is not as it was read")
     for table in REMOVED:
         await transaction.execute(f"DELETE FROM {table} WHERE key_id = ?", (key_id,))  # noqa: S608 - a name of ours
@@ -119,7 +139,7 @@ async def require_writable(domain_key: DomainKeyId, transaction: Transaction) ->
         raise FencedError("the domain key takes no new records")
 
 
-async def _put_key(key: KeyChange, most_keys: int, transaction: Transaction) -> None:
+async def _put_key(key: KeyChange, most_keys: int, recording: list[Statement], transaction: Transaction) -> None:
     """Store a key's record, and count the account's keys, so that they never have to be counted."""
     owner = (key.account, key.region)
     state = (key.head, sha256(key.head), key.head_domain_key, int(key.replication_pending))
@@ -134,14 +154,15 @@ async def _put_key(key: KeyChange, most_keys: int, transaction: Transaction) -> 
     if is_new or key.revives:
         statements.append((COUNT_NEW, (*owner, most_keys)))
     try:
-        counts = await transaction.execute_all(statements)
+        counts = await transaction.execute_all([*statements, *recording])
     except ConstraintViolation:  # the key was removed, so its tokens belong to nothing
         raise ConflictError("the key is not as it was read") from None
+    require_recorded(counts[len(statements) :])
     if is_new and not counts[0]:
         raise DuplicateError("there is a key with this id")
     if not counts[0]:
         raise ConflictError("the key is not as it was read")
-    if (is_new or key.revives) and not counts[-1]:
+    if (is_new or key.revives) and not counts[len(statements) - 1]:
         raise QuotaExceeded("the account has as many keys as it may have")
     if key.ends:
         await transaction.execute(COUNT_ENDED, owner)

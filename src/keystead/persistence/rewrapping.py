@@ -8,11 +8,13 @@ from typing import Any, Final
 
 from keystead.core.domain_key_rotation import repository
 from keystead.core.failpoints import Step, durable
+from keystead.core.journal import encode_rewraps
 from keystead.core.keys.record import KeyChange
 from keystead.core.protocols.module_session.rewrapping import RestingKey
 from keystead.errors import ConflictError
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.persistence.database import Database, Rows, Transaction, Value
+from keystead.persistence.journal_pending import ChangeRecorder
 from keystead.persistence.key_writer import require_writable
 from keystead.primitives.digest import sha256
 
@@ -142,13 +144,14 @@ class SqlRewrapWriter(repository.RewrapWriter):
 
     def __init__(self, database: Database) -> None:
         self._database = database
+        self._recorder = ChangeRecorder()
 
     async def rewrap(
         self, rotation: int, moved: Sequence[repository.RewrapOutcome], now: int
     ) -> repository.RewrapResult:
         """Replace the records of all keys in one transaction, if they are still as listed."""
         with durable(Step.RESEALING):
-            return await self._database.write(partial(_rewrap, rotation, moved, now))
+            return await self._database.write(partial(_rewrap, rotation, moved, now, self._recorder))
 
 
 def _listing(domain_key: DomainKeyId, after: KeyId, limit: int) -> tuple[Value, ...]:
@@ -162,7 +165,11 @@ def _listed(key_id: KeyId, rows: Rows) -> repository.ListedKey:
 
 
 async def _rewrap(
-    rotation: int, moved: Sequence[repository.RewrapOutcome], now: int, transaction: Transaction
+    rotation: int,
+    moved: Sequence[repository.RewrapOutcome],
+    now: int,
+    recorder: ChangeRecorder,
+    transaction: Transaction,
 ) -> repository.RewrapResult:
     """Return the number of replaced keys, and whether other writers wait."""
     changed = [(one, one.change) for one in moved if one.change is not None]
@@ -172,6 +179,8 @@ async def _rewrap(
     replaced: set[KeyId] = set()
     for begin in range(0, len(changed), TOGETHER):
         replaced |= await _replace(changed[begin : begin + TOGETHER], transaction)
+    for content in encode_rewraps([change for outcome, change in changed if outcome.listed.key_id in replaced]):
+        await recorder.record(content, transaction)
     for one in moved:
         if one.left_behind:
             head = one.listed.resting.head if one.change is None else one.change.head

@@ -120,6 +120,18 @@ def connected_to_read(path: Path) -> Iterator[Connection]:
         raise unavailable(error) from None
 
 
+def merge_log(path: Path) -> None:
+    """Move the write-ahead log into a database that nobody uses, so that one file has everything.
+
+    Raises RepositoryUnavailable.
+    """
+    try:
+        with closing(connect_to_write(path)) as connection:
+            connection.execute("PRAGMA journal_mode = DELETE")
+    except sqlite3.Error as error:
+        raise unavailable(error) from None
+
+
 def unavailable(error: sqlite3.Error) -> RepositoryUnavailable:
     """Return the error for a failure of the database. It has the kind of failure, never its text."""
     name = getattr(error, "sqlite_errorname", type(error).__name__)

@@ -231,7 +231,7 @@ def test_a_coordinator_learns_of_a_backup(data: Path, tmp_path: Path) -> None:
 def test_a_backup_before_an_update_needs_no_newer_schema(data: Path, tmp_path: Path) -> None:
     """The former version may run still; what the backup needs is not noted then."""
     with closing(sqlite3.connect(data / "repository.sqlite")) as database, database:
-        for table in ("writers", "leases", "registers"):
+        for table in ("writers", "leases", "registers", "journal_pending", "journal", "lost_changes"):
             database.execute(f"DROP TABLE {table}")
         database.execute("ALTER TABLE backups DROP COLUMN domain_keys")
         database.execute("UPDATE alembic_version SET version_num = '0006'")

@@ -203,6 +203,9 @@ spec:
         {{- if ne .component "module" }}
         - {name: domain, mountPath: /var/lib/keystead/domain}
         {{- end }}
+        {{- if eq .component "coordinator" }}{{/* its own folder is in memory, but evidence must outlive the pod */}}
+        - {name: domain, mountPath: /var/lib/keystead/coordinator/journal, subPath: journal}
+        {{- end }}
         {{- if $hasDatabase }}
         - {name: database, mountPath: /etc/keystead-database, readOnly: true}
         {{- end }}

@@ -1,5 +1,6 @@
 """``keystead backup`` and ``keystead restore``."""
 
+import asyncio
 import sqlite3
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
@@ -14,6 +15,7 @@ from msgspec.structs import replace
 from keystead.admin.backup.archive import Manifest, unpack
 from keystead.admin.backup.taking import copy_repository, needed_domain_keys, prove_domain, take
 from keystead.admin.console import command, date, start_command
+from keystead.core import journal
 from keystead.core.domain.state import DomainState, MemberRole, SlotKind
 from keystead.core.domain_key_rotation.closed import closed_keys
 from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable, UsageError
@@ -22,8 +24,11 @@ from keystead.host.data_directory import DOMAIN, OBJECT_STORE, REGIONS, REPOSITO
 from keystead.host.folders import follow, private
 from keystead.host.system import HostClock
 from keystead.host.terminal import Exit, print_message, show, show_json
-from keystead.persistence.engine import is_url
-from keystead.persistence.sqlite import connect_to_read, require_own_schema
+from keystead.persistence.engine import is_url, opened
+from keystead.persistence.journal import SqlJournal
+from keystead.persistence.journal_pending import has_journal
+from keystead.persistence.schema import SqlLevelRepository
+from keystead.persistence.sqlite import connect_to_read, merge_log, require_own_schema
 
 _PUBLIC: Final = 0o644
 _NAME: Final = "keystead-%Y%m%dT%H%M%SZ.backup"
@@ -107,11 +112,27 @@ def restore(archive: Path, data: Path, against: Path | None) -> None:
         with _unpacked(archive, folder) as (restored, summary):
             if against is not None:
                 find_losses(summary.manifest, against)
+            _start_epoch(restored / REPOSITORY)
             for path in (restored / DOMAIN).iterdir():
                 path.chmod(_PUBLIC)
             restored.rename(folder / data.name)
     except OSError as error:
         raise OperatorError(f"cannot create {data}: {error.strerror}", "choose another directory with --data") from None
+
+
+def _start_epoch(repository: Path) -> None:
+    """Start a new epoch, so that hosts do not report the changes since the backup as lost; raises OperatorError."""
+
+    async def start() -> None:
+        async with opened(str(repository)) as database:
+            if await has_journal(database) and await SqlLevelRepository(database).level() >= journal.FORMAT_LEVEL:
+                await SqlJournal(database).start_epoch(HostClock().now())
+
+    try:
+        asyncio.run(start())
+        merge_log(repository)
+    except RepositoryUnavailable as error:
+        raise OperatorError(f"cannot write the restored database: {error}", "check the free space") from None
 
 
 @contextmanager

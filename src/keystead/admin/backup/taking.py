@@ -32,7 +32,7 @@ from keystead.host.data_directory import (
 from keystead.host.folders import follow, private, read_regular, require_trusted_link, write_new
 from keystead.host.open_folders import move_into, reached
 from keystead.identifiers import DomainId
-from keystead.persistence import domain_directory, rewrapping, sqlite
+from keystead.persistence import domain_directory, journal_copy, rewrapping, sqlite
 from keystead.persistence.engine import display_name, is_url, opened
 from keystead.primitives.randomness import SystemRandomness
 
@@ -362,4 +362,5 @@ def _is_copied(path: Path) -> bool:
     folder = path.parent.name
     is_trail = folder == role_configuration.AUDIT or folder.startswith(role_configuration.IDENTITY_TRAIL)
     is_left_out = is_trail or path.name.endswith(".new") or path.name == own_database.CLIENT_CERTIFICATE
-    return path.is_file() and not is_left_out
+    # The copy of the journal is newer than the copy of the database, and would be evidence of a loss after a restore.
+    return path.is_file() and not is_left_out and folder != journal_copy.FOLDER

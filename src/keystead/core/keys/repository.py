@@ -60,10 +60,11 @@ class HeadReader(Protocol):
 class KeyWriter(Protocol):
     """Writes the key repository."""
 
-    async def apply(self, change: Change) -> None:
+    async def apply(self, change: Change, *, revokes_access: bool = False) -> None:
         """Apply the change atomically and durably.
 
         Raises:
+            ChangesStopped: the database has lost changes. Not raised if this one only ``revokes_access``.
             ConflictError: a head or alias is not the one named in ``replaces``.
             DuplicateError: a new key id or alias exists.
             QuotaExceeded: the account has too many keys in the region. Ended keys do not count.

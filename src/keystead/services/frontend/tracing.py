@@ -83,10 +83,10 @@ class _TracedPart:
         method, stage = getattr(self._part, name), STAGES.get(name)
         return method if stage is None else partial(self._run, stage, method)
 
-    async def _run(self, stage: str, method: Callable[..., Any], *arguments: object) -> object:
+    async def _run(self, stage: str, method: Callable[..., Any], *arguments: object, **options: object) -> object:
         span = self._tracer.start_span(stage, self._context)
         try:
-            return await method(*arguments)
+            return await method(*arguments, **options)
         except Exception as error:
             span.set_attribute("error.type", type(error).__name__)  # its message may quote the request
             raise

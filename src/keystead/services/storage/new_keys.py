@@ -22,7 +22,7 @@ class WrittenByOthers(KeyWriter):
         """Look for keys with ``reader``."""
         self._reader = reader
 
-    async def apply(self, change: Change) -> None:
+    async def apply(self, change: Change, *, revokes_access: bool = False) -> None:  # noqa: ARG002 - it only creates
         """Return once a new key is stored.
 
         Raises DuplicateError if another key has its alias, PeerUnavailable if no coordinator stores it in time, and

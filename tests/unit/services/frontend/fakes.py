@@ -140,7 +140,7 @@ class WatchedRepository(MemoryKeyRepository):
             raise self.error
         return await super().record(key_id, owner)
 
-    async def apply(self, change: Change) -> None:
+    async def apply(self, change: Change, **_: bool) -> None:
         """Write after what happens first."""
         if self.before_write is not None:
             await self.before_write()

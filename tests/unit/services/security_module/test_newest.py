@@ -11,7 +11,7 @@ from keystead.core.protocols.module_session.work import OUTDATED
 from keystead.errors import ServiceError
 from keystead.identifiers import KeyId
 from keystead.services.security_module.requests import records as newest
-from keystead.services.security_module.requests.records import ROLLBACK_GRACE, RollbackGuard
+from keystead.services.security_module.requests.records import ROLLBACK_GRACE, UNCONFIRMED_CHANGE_MS, RollbackGuard
 from tests.simulators.modules import FrontEnd, ModuleDomain, ModuleHost
 from tests.unit.core.keys.test_metadata import METADATA
 
@@ -50,7 +50,7 @@ class Owner:
 def test_a_recently_replaced_record_is_requested_again() -> None:
     """It may come from a front end's cache. There is no alarm and no audit record."""
     owner = Owner()
-    assert owner.encrypted(owner.record) == "DisabledException"
+    owner.front_end.show(owner.record.head)
     size = sum(map(len, owner.domain.hosts[0].log.files.values()))
     assert owner.encrypted(owner.enabled) == OUTDATED
     assert sum(map(len, owner.domain.hosts[0].log.files.values())) == size
@@ -60,11 +60,31 @@ def test_a_recently_replaced_record_is_requested_again() -> None:
 def test_a_record_that_was_replaced_long_ago_raises_an_alarm() -> None:
     """No front end caches that long: the repository was rolled back."""
     owner = Owner()
+    owner.front_end.show(owner.record.head)
     for _ in range(2):
         assert owner.encrypted(owner.record) == "DisabledException"
         owner.domain.clock.time += ROLLBACK_GRACE // 2 + 1
     assert owner.encrypted(owner.enabled) == INTERNAL
     assert owner.altered() == 1
+
+
+def test_a_change_that_was_never_committed_does_not_block_the_stored_record() -> None:
+    """A primary that is cut off shows a change whose commit timed out, and the next primary does not have it."""
+    owner = Owner()
+    assert owner.encrypted(owner.record) == "DisabledException"
+    owner.domain.clock.time += 2 * ROLLBACK_GRACE
+    assert owner.encrypted(owner.enabled) == ""
+    assert owner.altered() == 0
+
+
+def test_a_record_that_is_still_stored_long_after_its_change_counts_without_an_announcement() -> None:
+    """This is how a module learns the state of keys after a restart."""
+    owner = Owner()
+    disabled = owner.record
+    owner.domain.clock.time += 2 * UNCONFIRMED_CHANGE_MS
+    owner.front_end = FrontEnd(owner.domain)
+    assert owner.encrypted(disabled) == "DisabledException"
+    assert owner.encrypted(owner.enabled) == OUTDATED
 
 
 def test_a_page_lists_keys_that_changed_since_it_was_read() -> None:
@@ -135,7 +155,8 @@ def test_a_sweep_does_not_evict_keys_in_use(monkeypatch: pytest.MonkeyPatch) -> 
     owner = Owner()
     host = owner.domain.hosts[0]
     other = owner.front_end.create()
-    assert owner.encrypted(owner.record) == "DisabledException"
+    owner.front_end.show(owner.record.head)
+    owner.domain.clock.time += ROLLBACK_GRACE // 2
     for request in (messages.AttestDue, messages.RotateDue):
         host.call(request((owner.front_end.records[other].head,)))
     assert owner.encrypted(owner.enabled) == OUTDATED
@@ -152,7 +173,7 @@ def test_the_least_recently_seen_key_is_evicted(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(newest, "MAX_GENERATIONS", 2)
     known = RollbackGuard()
     for key in ("used", "unused", "used", "new"):
-        known.check(replace(METADATA, key_id=KeyId(key), generation=2), 0)
-    known.check(replace(METADATA, key_id=KeyId("unused"), generation=1), 0)
+        known.check(replace(METADATA, key_id=KeyId(key), generation=2), 0, is_committed=True)
+    known.check(replace(METADATA, key_id=KeyId("unused"), generation=1), 0, is_committed=True)
     with pytest.raises(ServiceError, match=OUTDATED):
         known.check(replace(METADATA, key_id=KeyId("new"), generation=1), 0)

@@ -6,7 +6,7 @@ from typing import Final
 from keystead.core.ports import Buffer
 from keystead.core.protocols.aws_json.rendering import CONTENT_TYPE, error_body, status_of
 from keystead.core.request_ids import format_request_id
-from keystead.errors import PeerUnavailable, ServiceError
+from keystead.errors import ChangesStopped, KeyRolledBack, PeerUnavailable, ServiceError
 from keystead.key_requests.execution import Executed
 from keystead.transport.http.messages import HttpResponse, response_head
 
@@ -21,6 +21,17 @@ UNAVAILABLE: Final = ServiceError(
     "DependencyTimeoutException", "The system timed out while trying to fulfill the request."
 )
 INTERNAL: Final = ServiceError("KMSInternalException", "The request was rejected because an internal error occurred.")
+_AFTER_DATA_LOSS: Final[dict[type, ServiceError]] = {
+    ChangesStopped: ServiceError(
+        INTERNAL.code,
+        "Changes are stopped because the database has lost data. Disabling keys and revoking grants still work. "
+        "Contact the operator of this service.",
+    ),
+    KeyRolledBack: ServiceError(
+        INTERNAL.code,
+        "The key cannot be used because the database has lost changes to it. Contact the operator of this service.",
+    ),
+}
 
 
 def rendered(executed: Executed, request_id: bytes) -> HttpResponse:
@@ -41,7 +52,7 @@ def public_error(error: Exception) -> ServiceError:
     """Return the error that the caller sees: internal ones only say whether a retry may help."""
     if isinstance(error, ServiceError):
         return error
-    return UNAVAILABLE if isinstance(error, PeerUnavailable) else INTERNAL
+    return UNAVAILABLE if isinstance(error, PeerUnavailable) else _AFTER_DATA_LOSS.get(type(error), INTERNAL)
 
 
 def _error(code: str, message: str | None, request_id: bytes) -> HttpResponse:

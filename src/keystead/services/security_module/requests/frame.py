@@ -6,7 +6,6 @@ others. No outcome leaves the module before it is in the audit trail.
 
 from collections import Counter
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from typing import Final, TypeVar
 
 from keystead.core.audit.blocks import UseBlock
@@ -175,7 +174,7 @@ class RequestExecutor:
         vouchers = [self._voucher(token, now) for token in work.vouchers]
         records = FrameRecords(work.records, self._cache, self._rollback_guard, self._throttle, now)
         if not work.items:
-            _note_generations(records, len(work.records))
+            records.note_committed()
 
         def failed(place: int, error: Exception) -> Outcome:
             return self._failed(work.items[place], error)
@@ -265,13 +264,6 @@ class RequestExecutor:
             # Log the place, never the message or the data.
             self._event_log.event("item failed", level="error", kind=type(error).__name__, place=_place(error))
         return Outcome(sha256(item.body), INTERNAL, None, b"")
-
-
-def _note_generations(records: FrameRecords, count: int) -> None:
-    """Note the newest generation of keys that the frame shows without a request."""
-    for place in range(count):
-        with suppress(ServiceError, RecordError):  # outdated, or does not decrypt
-            records.key(place)
 
 
 def _place(error: Exception) -> str:

@@ -21,6 +21,11 @@ ROLLBACK_GRACE: Final = 10_000
 """Milliseconds in which an outdated record may still come from an honest front end: it caches records for one second,
 retries for two, and may have to wait for a custom key store.
 """
+UNCONFIRMED_CHANGE_MS: Final = 15 * 60_000
+"""How long after a change a front end may still read it from a database server that never commits it.
+
+A primary that is cut off from its standbys shows such changes until it is demoted.
+"""
 CAPACITY: Final = 4096
 MAX_CACHED_BYTES: Final = 8 * 1024 * 1024
 """Limit of the cache's size, so that customers with long policies and tags cannot fill the module's memory."""
@@ -37,14 +42,19 @@ class RollbackGuard:
         """Start without any key."""
         self._generations: OrderedDict[KeyId, tuple[int, int]] = OrderedDict()
 
-    def check(self, metadata: KeyMetadata, now: int) -> None:
+    def check(self, metadata: KeyMetadata, now: int, *, is_committed: bool = False) -> None:
         """Check a record against the newest generation seen, and remember it.
+
+        A recently changed record is remembered only if ``is_committed``, which a front end announces after its commit.
+        Otherwise a change that failed would make the module refuse the stored record until it restarts.
 
         Raises ServiceError with the code OUTDATED if a newer one appeared recently, so that the front end reads the
         record again; RecordError if that was longer ago, because the repository was rolled back.
         """
         shown = self._generations.get(metadata.key_id)
         if shown is None or metadata.generation > shown[0]:
+            if not is_committed and now - _estimate_change_time(metadata) < UNCONFIRMED_CHANGE_MS:
+                return
             shown = self._generations[metadata.key_id] = metadata.generation, now
         self._generations.move_to_end(metadata.key_id)
         if len(self._generations) > MAX_GENERATIONS:
@@ -55,6 +65,17 @@ class RollbackGuard:
                     f"the record is older than another one of this key that the module has seen: {metadata.arn}"
                 )
             raise ServiceError(OUTDATED)
+
+
+def _estimate_change_time(metadata: KeyMetadata) -> int:
+    """Return roughly when the key last changed. The proof of a request expires within minutes of its change."""
+    return max(
+        metadata.used,
+        metadata.shredded,
+        *[version.created for version in metadata.versions[-1:]],
+        *[proof.expires for proof in metadata.recent],
+        *[use.used for use in metadata.old_uses],
+    )
 
 
 class OpenedKeyCache:
@@ -132,6 +153,12 @@ class FrameRecords:
             with suppress(ServiceError):
                 self._rollback_guard.check(key.metadata, self._now)
         return keys
+
+    def note_committed(self) -> None:
+        """Remember the generations of all records, which a front end announces after it has committed them."""
+        for record in self._records:
+            with suppress(ServiceError, RecordError):  # outdated, or does not decrypt
+                self._rollback_guard.check(self._cache.open(record).metadata, self._now, is_committed=True)
 
     def key(self, place: int) -> OpenedKey:
         """Return the key of the record at this index; raises RecordError, and what ``RollbackGuard.check`` raises."""

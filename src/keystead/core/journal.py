@@ -1,0 +1,142 @@
+"""The change journal: a hash chain of every committed change of key records (``spec/journal.md``).
+
+A change is recorded exactly as it was written, so it holds only sealed records and what the database holds in clear.
+Hosts keep copies of the chain outside the database. A database that does not continue a copy has gone back in time.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, TypeAlias
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.core.encoding import StrictCodec
+from keystead.core.keys.record import Change, KeyChange
+from keystead.errors import FormatError
+from keystead.identifiers import KeyId
+from keystead.primitives.digest import sha256
+
+FORMAT_LEVEL: Final = 4
+"""Below this level, processes of an earlier version may write changes without recording them."""
+MAX_BATCH_BYTES: Final = 1024 * 1024
+"""Size limit for an entry, and for other batches. A single larger item forms a batch of its own."""
+RETENTION_MS: Final = 7 * 86_400_000
+MAX_RETAINED_BYTES: Final = 512 * 1024 * 1024
+_HASH_PURPOSE: Final = "keystead.journal-entry"
+_VERSION: Final = 1
+
+
+class KeysChanged(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """The changes of one request, or of one step of key maintenance."""
+
+    change: Change
+
+
+class KeysRewrapped(msgspec.Struct, frozen=True, array_like=True, tag=2):
+    """Keys that a domain key rotation sealed again. Their state is unchanged."""
+
+    keys: tuple[KeyChange, ...]
+
+
+class KeyRemoved(msgspec.Struct, frozen=True, array_like=True, tag=3):
+    """A damaged key that a quorum discarded."""
+
+    key_id: KeyId
+    head_hash: bytes
+
+
+RecordedChange: TypeAlias = KeysChanged | KeysRewrapped | KeyRemoved
+CHANGE_CODEC: Final[StrictCodec[RecordedChange]] = StrictCodec(RecordedChange, "a change in the journal")
+_CONTENT_CODEC: Final[StrictCodec[tuple[bytes, ...]]] = StrictCodec(tuple[bytes, ...], "the content of an entry")
+
+
+class Checkpoint(msgspec.Struct, frozen=True, array_like=True):
+    """Identifies an entry, and with it the whole chain up to that entry."""
+
+    epoch: int
+    position: int
+    hash: bytes
+
+
+class JournalEntry(msgspec.Struct, frozen=True, array_like=True):
+    """A batch of changes, in an order in which they can be replayed."""
+
+    epoch: int
+    """Advanced by each restore and each accepted loss. Evidence from an older epoch does not count."""
+    position: int
+    """Counts entries from 1, across epochs."""
+    time: int
+    """When the entry was made, in milliseconds since the Unix epoch. Its changes were committed before that."""
+    previous: bytes
+    """Hash of the entry before; empty for the first one."""
+    content: bytes
+    hash: bytes
+
+    @property
+    def checkpoint(self) -> Checkpoint:
+        """The identity of this entry."""
+        return Checkpoint(self.epoch, self.position, self.hash)
+
+    @property
+    def changes(self) -> tuple[bytes, ...]:
+        """The encoded changes; none if the content is damaged or was trimmed."""
+        try:
+            return _CONTENT_CODEC.decode(self.content)
+        except FormatError:
+            return ()
+
+
+def hash_entry(entry: JournalEntry) -> bytes:
+    """Return the hash that an intact entry has."""
+    fields = (entry.epoch, entry.position, entry.time, entry.previous, sha256(entry.content))
+    return sha256(msgspec.msgpack.encode((_HASH_PURPOSE, _VERSION, *fields)))
+
+
+def build_entry(newest: Checkpoint | None, changes: Sequence[bytes], now: int) -> JournalEntry:
+    """Return the entry that follows the newest one."""
+    newest = newest or Checkpoint(0, 0, b"")
+    entry = JournalEntry(newest.epoch, newest.position + 1, now, newest.hash, _CONTENT_CODEC.encode((*changes,)), b"")
+    return replace(entry, hash=hash_entry(entry))
+
+
+def build_epoch_entry(newest: Checkpoint | None, now: int) -> JournalEntry:
+    """Return the entry that starts a new epoch.
+
+    The epoch is the time, because a restored database does not know the epochs that began after its backup.
+    """
+    newest = newest or Checkpoint(0, 0, b"")
+    return build_entry(replace(newest, epoch=max(newest.epoch + 1, now)), (), now)
+
+
+def find_affected_keys(content: bytes) -> frozenset[KeyId]:
+    """Return the keys whose stored state is wrong if this change is missing."""
+    try:
+        recorded = CHANGE_CODEC.decode(content)
+    except FormatError:
+        return frozenset()
+    match recorded:
+        case KeysChanged(change):
+            return frozenset(key.key_id for key in change.keys)
+        case KeyRemoved(key_id):
+            return frozenset({key_id})
+        case KeysRewrapped():
+            return frozenset()
+
+
+def count_batch(sizes: Iterable[int]) -> int:
+    """Return how many of the first items, which have these sizes in bytes, fit into one batch."""
+    count = total = 0
+    for size in sizes:
+        total += size
+        if count and total > MAX_BATCH_BYTES:
+            break
+        count += 1
+    return count
+
+
+def encode_rewraps(keys: Sequence[KeyChange]) -> Iterator[bytes]:
+    """Yield the encoded changes for rewrapped keys, split so that each fits into an entry."""
+    while keys:
+        count = count_batch(len(key.head) + sum(len(token.token) for token in key.tokens) for key in keys)
+        yield CHANGE_CODEC.encode(KeysRewrapped(tuple(keys[:count])))
+        keys = keys[count:]

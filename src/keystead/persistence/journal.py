@@ -1,0 +1,188 @@
+"""The journal in a database: orders pending changes into entries, reads entries, and prunes old ones.
+
+Several coordinators may do this at once. Of two that append the same position, the primary key lets one succeed.
+"""
+
+from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from keystead.core import journal
+from keystead.core.failpoints import Step, durable
+from keystead.core.journal import Checkpoint, JournalEntry
+from keystead.errors import ConflictError
+from keystead.persistence.database import Database, Queries, Transaction
+
+MAX_BATCH_ROWS: Final = 1000
+_MAX_PRUNED_ENTRIES: Final = 64
+"""Entries deleted in one transaction. Each may have a megabyte, and statements have a timeout."""
+
+_NEWEST: Final = "SELECT epoch, position, hash, total_bytes FROM journal ORDER BY position DESC LIMIT 1"
+_OLDEST: Final = "SELECT position, created, total_bytes FROM journal ORDER BY position LIMIT ?"
+_HASH_AT: Final = "SELECT hash FROM journal WHERE position = ?"
+_SIZES_AFTER: Final = "SELECT position, length(content) FROM journal WHERE position > ? ORDER BY position LIMIT ?"
+_SIZES_BEFORE: Final = "SELECT position, length(content) FROM journal WHERE position < ? ORDER BY position DESC LIMIT ?"
+_ENTRIES: Final = """
+SELECT epoch, position, created, previous, content, hash FROM journal WHERE position BETWEEN ? AND ? ORDER BY position
+"""
+_APPEND: Final = """
+INSERT INTO journal (epoch, position, created, previous, content, hash, total_bytes) VALUES (?, ?, ?, ?, ?, ?, ?)
+ON CONFLICT (position) DO NOTHING
+"""
+_DELETE_UP_TO: Final = "DELETE FROM journal WHERE position <= ?"
+_DELETE_AFTER: Final = "DELETE FROM journal WHERE position > ?"
+_PENDING_SIZES: Final = "SELECT id, length(content) FROM journal_pending WHERE id > ? ORDER BY id LIMIT ?"
+_PENDING: Final = "SELECT content FROM journal_pending WHERE id > ? AND id <= ? ORDER BY id"
+_DELETE_PENDING: Final = "DELETE FROM journal_pending WHERE id <= ?"
+_END: Final = 2**63 - 1
+
+
+class SqlJournal:
+    """The journal of the shared database, or a host's copy of it. Every method may raise RepositoryUnavailable."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    async def read_newest(self) -> Checkpoint | None:
+        """Return the checkpoint of the newest entry; None if there is none."""
+        return await read_newest(self._database)
+
+    async def read_oldest_position(self) -> int:
+        """Return the position of the oldest entry that is still kept; 0 if there is none."""
+        rows = await self._database.fetch(_OLDEST, (1,))
+        return int(rows[0][0]) if rows else 0
+
+    async def read_durable(self, after: Checkpoint | None) -> list[JournalEntry] | None:
+        """Return a batch of the entries after a checkpoint, or of the oldest; None if the checkpoint is not here.
+
+        They are read in a write transaction. A standby refuses that. And a primary that was cut off can show rows that
+        no standby has, but it completes a commit only after its synchronous standby has everything before it.
+        """
+
+        async def read(transaction: Transaction) -> list[JournalEntry] | None:
+            if after is not None and not await contains(transaction, after):
+                return None
+            return await _read_entries(transaction, _SIZES_AFTER, 0 if after is None else after.position)
+
+        return await self._database.write(read)
+
+    async def read_newest_first(self) -> AsyncIterator[JournalEntry]:
+        """Yield all entries, from the newest to the oldest."""
+        before = _END
+        while entries := await _read_entries(self._database, _SIZES_BEFORE, before):
+            before = entries[0].position
+            for entry in reversed(entries):
+                yield entry
+
+    async def read_changes_after(self, position: int) -> AsyncIterator[bytes]:
+        """Yield the pending changes and those of the entries after a position, some perhaps twice."""
+        # Pending ones come first, so that none is missed that a coordinator moves into the journal meanwhile.
+        after = 0
+        while last := await _find_last_pending(self._database, after):
+            for (content,) in await self._database.fetch(_PENDING, (after, last)):
+                yield content
+            after = last
+        while entries := await _read_entries(self._database, _SIZES_AFTER, position):
+            position = entries[-1].position
+            for entry in entries:
+                for content in entry.changes:
+                    yield content
+
+    async def sequence(self, now: int) -> bool:
+        """Move a batch of pending changes into a new entry; return whether a backlog is left."""
+        sizes = await self._database.fetch(_PENDING_SIZES, (0, MAX_BATCH_ROWS))
+        if not sizes:
+            return False
+        count = journal.count_batch(size for _, size in sizes)
+        try:
+            with durable(Step.JOURNAL):
+                await self._database.write(partial(_sequence, sizes[count - 1][0], now))
+        except ConflictError:
+            return True  # the changes are in another coordinator's entry, or still pending
+        return count < len(sizes) or count == MAX_BATCH_ROWS
+
+    async def discard_pending(self) -> None:
+        """Delete the pending changes."""
+        if await _find_last_pending(self._database, 0):
+            await self._database.write(lambda transaction: transaction.execute(_DELETE_PENDING, (_END,)))
+
+    async def start_epoch(self, now: int) -> int:
+        """Start a new epoch, in which earlier evidence does not count, and return it."""
+
+        async def start(transaction: Transaction) -> int:
+            entry = journal.build_epoch_entry(await read_newest(transaction), now)
+            await _append((entry,), transaction)
+            return entry.epoch
+
+        while True:
+            with suppress(ConflictError):  # a coordinator appended an entry meanwhile
+                return await self._database.write(start)
+
+    async def append(self, entries: Sequence[JournalEntry]) -> None:
+        """Add entries to a copy."""
+        await self._database.write(partial(_append, entries))
+
+    async def truncate(self, position: int) -> None:
+        """Delete the entries after a position from a copy."""
+        await self._database.write(lambda transaction: transaction.execute(_DELETE_AFTER, (position,)))
+
+    async def prune(self, now: int, max_bytes: int = journal.MAX_RETAINED_BYTES) -> bool:
+        """Delete some entries that are too old or exceed the size, never the newest; return whether there were any."""
+        last_expired = 0
+        for _, newest_position, _, newest_total in await self._database.fetch(_NEWEST):
+            for position, time, total in await self._database.fetch(_OLDEST, (_MAX_PRUNED_ENTRIES,)):
+                is_kept = now - time <= journal.RETENTION_MS and newest_total - total <= max_bytes
+                if is_kept or position >= newest_position:
+                    break
+                last_expired = position
+        if last_expired:
+            await self._database.write(lambda transaction: transaction.execute(_DELETE_UP_TO, (last_expired,)))
+        return bool(last_expired)
+
+
+async def read_newest(queries: Queries | Transaction) -> Checkpoint | None:
+    """Return the checkpoint of the newest entry; None if there is none."""
+    rows = await queries.fetch(_NEWEST)
+    return Checkpoint(rows[0][0], rows[0][1], rows[0][2]) if rows else None
+
+
+async def contains(queries: Queries | Transaction, checkpoint: Checkpoint) -> bool:
+    """Whether the journal has the entry with this checkpoint."""
+    rows = await queries.fetch(_HASH_AT, (checkpoint.position,))
+    return bool(rows) and rows[0][0] == checkpoint.hash
+
+
+async def _read_entries(queries: Queries | Transaction, size_query: str, bound: int) -> list[JournalEntry]:
+    """Return one batch of the entries that the query lists, oldest first."""
+    sizes = await queries.fetch(size_query, (bound, MAX_BATCH_ROWS))
+    if not sizes:
+        return []
+    first, last = sorted((sizes[0][0], sizes[journal.count_batch(size for _, size in sizes) - 1][0]))
+    return [JournalEntry(*row) for row in await queries.fetch(_ENTRIES, (first, last))]
+
+
+async def _find_last_pending(queries: Queries, after: int) -> int:
+    """Return the id at which the next batch of pending changes ends; 0 if there is none."""
+    sizes = await queries.fetch(_PENDING_SIZES, (after, MAX_BATCH_ROWS))
+    return int(sizes[journal.count_batch(size for _, size in sizes) - 1][0]) if sizes else 0
+
+
+async def _sequence(last: int, now: int, transaction: Transaction) -> None:
+    # The order of ids can be replayed: a change that depends on another one drew its id after that one committed.
+    changes = [content for (content,) in await transaction.fetch(_PENDING, (0, last))]
+    if not changes:
+        return
+    await _append((journal.build_entry(await read_newest(transaction), changes, now),), transaction)
+    if await transaction.execute(_DELETE_PENDING, (last,)) != len(changes):
+        raise ConflictError("the pending changes are not the ones that were read")
+
+
+async def _append(entries: Sequence[JournalEntry], transaction: Transaction) -> None:
+    newest = await transaction.fetch(_NEWEST)
+    total_bytes = newest[0][3] if newest else 0
+    for entry in entries:
+        total_bytes += len(entry.content)
+        values = (entry.epoch, entry.position, entry.time, entry.previous, entry.content, entry.hash, total_bytes)
+        if not await transaction.execute(_APPEND, values):
+            raise ConflictError(f"the journal already has an entry at position {entry.position}")

@@ -1,0 +1,71 @@
+"""A host's copy of the journal, in a SQLite file outside the shared database."""
+
+import asyncio
+import shutil
+from pathlib import Path
+from typing import Final
+
+from keystead.core.journal import MAX_RETAINED_BYTES
+from keystead.errors import RepositoryUnavailable
+from keystead.persistence import sqlite
+from keystead.persistence.journal import SqlJournal
+
+FOLDER: Final = "journal"
+"""Name of the folder for the copy, beside the coordinator's operator key."""
+_MAX_DISK_SHARE: Final = 0.1
+_SUPERSEDED_SUFFIX: Final = ".superseded"
+
+
+def build_copy_path(operator_key: Path, domain: str) -> Path:
+    """Return the file for the journal of a domain, so that a new domain in the same folder inherits no evidence."""
+    return operator_key.with_name(FOLDER) / f"{domain[:16]}.sqlite"
+
+
+class JournalCopy:
+    """Opens the file when it is first needed, so that a full or damaged disk does not stop the coordinator."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.max_bytes = MAX_RETAINED_BYTES
+        """Lower on a small disk, which the domain's documents may share."""
+        self._database: sqlite.SqliteDatabase | None = None
+
+    async def open(self) -> SqlJournal:
+        """Return the copy, and create it if there is none; raises RepositoryUnavailable."""
+        if self._database is None:
+            await asyncio.to_thread(self._create)
+            self._database = sqlite.SqliteDatabase(self.path)
+        return SqlJournal(self._database)
+
+    async def set_aside(self) -> Path:
+        """Continue with an empty copy, and return the new name of this one; raises RepositoryUnavailable.
+
+        It may be the last copy of changes whose loss an operator accepted, so it stays until the next such loss.
+        """
+        await self.close()
+        target = self.path.with_suffix(_SUPERSEDED_SUFFIX)
+        await asyncio.to_thread(self._move_to, target)
+        return target
+
+    async def close(self) -> None:
+        """Close the file."""
+        database, self._database = self._database, None
+        if database is not None:
+            await database.close()
+
+    def _create(self) -> None:
+        try:
+            self.path.parent.mkdir(mode=0o700, exist_ok=True)
+            disk_share = int(shutil.disk_usage(self.path.parent).total * _MAX_DISK_SHARE)
+            self.max_bytes = min(MAX_RETAINED_BYTES, disk_share)
+            self.path.touch(mode=0o600)  # SQLite would make it readable for others
+        except OSError as error:
+            raise RepositoryUnavailable(f"cannot create {self.path}: {error.strerror}") from None
+        sqlite.upgrade(self.path)
+
+    def _move_to(self, target: Path) -> None:
+        sqlite.merge_log(self.path)
+        try:
+            self.path.replace(target)
+        except OSError as error:
+            raise RepositoryUnavailable(f"cannot rename {self.path}: {error.strerror}") from None

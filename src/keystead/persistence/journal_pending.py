@@ -1,0 +1,56 @@
+"""Records each change of keys in the transaction that makes it. A coordinator later moves it into the journal."""
+
+from typing import Final
+
+from keystead.errors import ChangesStopped
+from keystead.persistence.database import Queries, Statement, Transaction
+from keystead.persistence.schema import INSTALLED
+
+FIRST_REVISION: Final = "0011"
+RECORD: Final = "INSERT INTO journal_pending (content) VALUES (?)"
+_RECORD_UNLESS_STOPPED: Final = """
+INSERT INTO journal_pending (content) SELECT CAST(? AS BLOB)
+WHERE NOT EXISTS (SELECT 1 FROM lost_changes WHERE recovered = 0)
+"""
+
+
+class ChangeRecorder:
+    """Builds the statements that record changes in one database."""
+
+    def __init__(self) -> None:
+        self._has_journal = False
+
+    async def build_statements(
+        self, content: bytes, transaction: Transaction, *, revokes_access: bool = False
+    ) -> list[Statement]:
+        """Return the statement that records a change. Pass its row count to ``require_recorded``.
+
+        There is none while the database lacks the tables: during an upgrade, a front end may start before the
+        coordinator that creates them.
+        """
+        if not self._has_journal:
+            self._has_journal = await has_journal(transaction)
+        if not self._has_journal:
+            return []
+        return [(RECORD if revokes_access else _RECORD_UNLESS_STOPPED, (content,))]
+
+    async def record(self, content: bytes, transaction: Transaction) -> None:
+        """Record a change; raises ChangesStopped."""
+        await execute_recording(await self.build_statements(content, transaction), transaction)
+
+
+async def has_journal(queries: Transaction | Queries) -> bool:
+    """Whether the schema has the tables of the journal."""
+    newest: str = (await queries.fetch(INSTALLED))[-1][0]
+    return newest >= FIRST_REVISION
+
+
+async def execute_recording(statements: list[Statement], transaction: Transaction) -> None:
+    """Run the result of ``build_statements``; raises ChangesStopped."""
+    require_recorded([await transaction.execute(*statement) for statement in statements])
+
+
+def require_recorded(row_counts: list[int]) -> None:
+    """Raise ChangesStopped if a change was not recorded, because the database has lost others."""
+    if not all(row_counts):
+        raise ChangesStopped("changes are stopped because the database has lost some: see keystead status")

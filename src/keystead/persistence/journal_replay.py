@@ -1,0 +1,47 @@
+"""Applies a change from the journal to the key records again."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from keystead.core.journal import CHANGE_CODEC, KeyRemoved, KeysChanged, KeysRewrapped
+from keystead.core.keys.record import UNLIMITED, KeyChange
+from keystead.persistence.database import Transaction
+from keystead.persistence.key_writer import ADMIT, SET_VERSION, remove_key, write_change
+from keystead.persistence.rewrapping import replace_heads
+from keystead.primitives.digest import sha256
+
+_UNKNOWN_TIME: Final = 0
+
+
+async def replay_change(content: bytes, transaction: Transaction) -> None:
+    """Apply an encoded change, without recording it in the journal.
+
+    Quotas and the fence of domain keys do not apply, because the change was already acknowledged. A rotation finds the
+    records that arrive under an old domain key. Raises FormatError, and ConflictError or DuplicateError if the stored
+    records are not the ones that the change replaces.
+    """
+    match CHANGE_CODEC.decode(content):
+        case KeysChanged(change):
+            await _admit_domain_keys(change.keys, transaction)
+            await write_change(change, UNLIMITED, [], transaction)
+        case KeysRewrapped(keys):
+            await _admit_domain_keys(keys, transaction)
+            for key in keys:
+                await _replay_rewrap(key, transaction)
+        case KeyRemoved(key_id, head_hash):
+            await remove_key(key_id, head_hash, transaction)
+
+
+async def _admit_domain_keys(keys: Sequence[KeyChange], transaction: Transaction) -> None:
+    """Add the domain keys that the database lost together with the change."""
+    domain_keys = {key.head_domain_key for key in keys} | {token.domain_key for key in keys for token in key.tokens}
+    for domain_key in sorted(domain_keys):
+        await transaction.execute(ADMIT, (domain_key, _UNKNOWN_TIME))
+
+
+async def _replay_rewrap(key: KeyChange, transaction: Transaction) -> None:
+    """Replace a key's records unless it has changed since. Then a rotation rewraps it again, and nothing is lost."""
+    values = (key.head, sha256(key.head), key.head_domain_key, key.key_id, key.account, key.region, key.replaces)
+    if await transaction.execute(replace_heads(1), values):
+        for token in key.tokens:
+            await transaction.execute(SET_VERSION, (key.key_id, token.version, token.domain_key, token.token))

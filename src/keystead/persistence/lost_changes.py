@@ -1,0 +1,266 @@
+"""Finds changes that the database has lost, stops the domain, and puts the changes back (``spec/journal.md``).
+
+Whoever has evidence of a missing change stores that change in ``lost_changes``. While a row there is not recovered,
+writers refuse changes, and the keys that the row names are marked so that readers refuse them.
+"""
+
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from enum import Enum, auto
+from functools import partial
+from typing import Final, NamedTuple, Protocol
+
+from keystead.core.journal import MAX_BATCH_BYTES, Checkpoint, JournalEntry, count_batch, find_affected_keys
+from keystead.errors import ConflictError, DuplicateError, FormatError
+from keystead.identifiers import KeyId
+from keystead.persistence.database import Database, Queries, Transaction
+from keystead.persistence.journal import SqlJournal, contains, read_newest
+from keystead.persistence.journal_pending import RECORD
+from keystead.persistence.journal_replay import replay_change
+from keystead.persistence.key_reader import ROLLED_BACK
+from keystead.primitives.digest import sha256
+
+_MAX_BATCH_CHANGES: Final = 100
+_REPORT: Final = """
+INSERT INTO lost_changes (digest, position, ordinal, created, reporter, recovered, content) VALUES (?, ?, ?, ?, ?, 0, ?)
+ON CONFLICT (digest) DO NOTHING
+"""
+_IS_RECOVERED: Final = "SELECT 1 FROM lost_changes WHERE digest = ? AND recovered = 1"
+_SUMMARY: Final = """
+SELECT reporter, count(*), min(created), max(created), min(length(content)) FROM lost_changes WHERE recovered = 0
+GROUP BY reporter ORDER BY reporter
+"""
+_SIZES: Final = """
+SELECT position, ordinal, digest, length(content) FROM lost_changes
+WHERE recovered = 0 AND (position, ordinal, digest) > (?, ?, ?) ORDER BY position, ordinal, digest LIMIT ?
+"""
+_PAGE: Final = """
+SELECT position, ordinal, digest, created, content FROM lost_changes
+WHERE recovered = 0 AND (position, ordinal, digest) > (?, ?, ?) ORDER BY position, ordinal, digest LIMIT ?
+"""
+_SET_RECOVERED: Final = "UPDATE lost_changes SET recovered = 1, content = ? WHERE digest = ? AND recovered = 0"
+_DELETE: Final = "DELETE FROM lost_changes WHERE digest = ?"
+_DELETE_RECOVERED: Final = """
+DELETE FROM lost_changes WHERE digest IN (SELECT digest FROM lost_changes WHERE recovered = 1 LIMIT 10000)
+"""
+_MARK_KEY: Final = """
+INSERT INTO key_attachments (key_id, kind, content) SELECT key_id, CAST(? AS TEXT), CAST(? AS BLOB) FROM keys
+WHERE key_id = ? ON CONFLICT (key_id, kind) DO NOTHING
+"""
+_UNMARK_KEY: Final = "DELETE FROM key_attachments WHERE kind = ? AND key_id = ?"
+
+
+class Evidence(Protocol):
+    """A copy of the journal outside the database."""
+
+    def read_newest_first(self) -> AsyncIterator[JournalEntry]:
+        """Yield the entries from the newest to the oldest. The caller may stop early, and may start again."""
+
+
+class Verdict(Enum):
+    """How the database relates to a copy of its journal."""
+
+    INTACT = auto()
+    """It has all changes of the copy, as far as it still keeps entries to compare."""
+    SUPERSEDED = auto()
+    """It is in a later epoch, so the copy does not count."""
+    ROLLED_BACK = auto()
+    """It lacks changes of the copy. These are now in ``lost_changes``."""
+
+
+class Comparison(NamedTuple):
+    """The result of checking a copy of the journal."""
+
+    verdict: Verdict
+    common_position: int = 0
+    """The newest position at which both have the same entry; 0 if there is none."""
+
+
+class LostChange(NamedTuple):
+    """A change that the database lacks."""
+
+    position: int
+    ordinal: int
+    """Its index in its journal entry."""
+    digest: bytes
+    time: int
+    content: bytes
+    """Empty if this stands for all changes up to ``position``, of which the reporter has no copy."""
+
+
+class LossSummary(NamedTuple):
+    """The changes that are missing and not yet recovered."""
+
+    changes: int
+    first_time: int
+    last_time: int
+    reporters: tuple[str, ...]
+    is_complete: bool
+    """False if earlier changes are missing too, and so further keys may be affected."""
+
+
+async def check_evidence(
+    database: Database, evidence: Evidence, reporter: str, *, any_epoch: bool = False
+) -> Comparison:
+    """Compare the database with a copy of its journal, and report the changes that it lacks.
+
+    With ``any_epoch``, a copy from an older epoch counts too. Raises RepositoryUnavailable, and ConflictError if the
+    database turns out to be in another state than the one that was compared.
+    """
+    stored = SqlJournal(database)
+    newest, oldest_position = await stored.read_newest(), await stored.read_oldest_position()
+    entries = evidence.read_newest_first()
+    latest = await anext(entries, None)
+    if latest is None or await contains(database, latest.checkpoint):
+        return Comparison(Verdict.INTACT, 0 if latest is None else latest.position)
+    if newest is not None and latest.epoch < newest.epoch and not any_epoch:
+        return Comparison(Verdict.SUPERSEDED)
+    if latest.position < oldest_position:
+        return Comparison(Verdict.INTACT)
+    earliest = await _find_earliest_missing(database, latest, entries, oldest_position)
+
+    parent = Checkpoint(earliest.epoch, earliest.position - 1, earliest.previous)
+    has_parent = await contains(database, parent)
+    # An entry can be lost without its changes: these are then pending again, or in another entry.
+    present = {sha256(content) async for content in stored.read_changes_after(parent.position)}
+    report = partial(_report_batch, latest.checkpoint, newest, reporter)
+    is_rolled_back = False
+    async for batch in _list_missing(evidence, parent.position, present):
+        is_rolled_back |= await database.write(partial(report, batch))
+    if not has_parent and parent.position >= max(oldest_position, 1):
+        unknown = LostChange(parent.position, 0, parent.hash, earliest.time, b"")
+        is_rolled_back |= await database.write(partial(report, [unknown]))
+    return Comparison(Verdict.ROLLED_BACK if is_rolled_back else Verdict.INTACT, parent.position if has_parent else 0)
+
+
+async def _find_earliest_missing(
+    database: Queries, missing: JournalEntry, older: AsyncIterator[JournalEntry], oldest_position: int
+) -> JournalEntry:
+    """Walk back from a missing entry until the database has one, or has pruned what it could be compared with."""
+    async for entry in older:
+        if entry.position < oldest_position or await contains(database, entry.checkpoint):
+            break
+        missing = entry
+    return missing
+
+
+async def _list_missing(evidence: Evidence, after: int, present: set[bytes]) -> AsyncIterator[list[LostChange]]:
+    """Yield batches of missing changes, newest first, so that a recovery cannot finish while more are to come."""
+    batch: list[LostChange] = []
+    async for entry in evidence.read_newest_first():
+        if entry.position <= after:
+            break
+        for ordinal, content in reversed(list(enumerate(entry.changes))):
+            if (digest := sha256(content)) not in present:
+                batch.append(LostChange(entry.position, ordinal, digest, entry.time, content))
+            if len(batch) == _MAX_BATCH_CHANGES or sum(len(lost.content) for lost in batch) > MAX_BATCH_BYTES:
+                yield batch
+                batch = []
+    if batch:
+        yield batch
+
+
+async def _report_batch(
+    missing: Checkpoint, compared: Checkpoint | None, reporter: str, batch: list[LostChange], transaction: Transaction
+) -> bool:
+    """Store lost changes and mark their keys; return whether any of them is not recovered yet."""
+    # The comparison may have read a standby or a former primary, or an operator may have accepted the loss since.
+    newest = await read_newest(transaction)
+    has_same_epoch = (0 if newest is None else newest.epoch) == (0 if compared is None else compared.epoch)
+    if not has_same_epoch or await contains(transaction, missing):
+        raise ConflictError("the journal is not the one that was compared")
+    outstanding = [lost for lost in batch if not await transaction.fetch(_IS_RECOVERED, (lost.digest,))]
+    for lost in outstanding:
+        values = (lost.digest, lost.position, lost.ordinal, lost.time, reporter, lost.content)
+        await transaction.execute(_REPORT, values)
+        await _mark_keys(find_affected_keys(lost.content), transaction)
+    return bool(outstanding)
+
+
+async def summarize_losses(database: Queries) -> LossSummary | None:
+    """Return what is missing; None if nothing is. Raises RepositoryUnavailable."""
+    rows = await database.fetch(_SUMMARY)
+    if not rows:
+        return None
+    reporters, counts, first_times, last_times, smallest_sizes = zip(*rows, strict=True)
+    return LossSummary(sum(counts), min(first_times), max(last_times), reporters, all(smallest_sizes))
+
+
+async def list_lost_changes(database: Queries) -> AsyncIterator[Sequence[LostChange]]:
+    """Yield pages of the missing changes, oldest first. Raises RepositoryUnavailable."""
+    after: tuple[int, int, bytes] = (-1, 0, b"")
+    while sizes := await database.fetch(_SIZES, (*after, _MAX_BATCH_CHANGES)):
+        rows = await database.fetch(_PAGE, (*after, count_batch(row[3] for row in sizes)))
+        if page := [LostChange(*row) for row in rows]:
+            after = page[-1][:3]
+            yield page
+
+
+async def count_changes_by_key(database: Queries) -> Counter[KeyId]:
+    """Return how many changes each affected key lacks. Raises RepositoryUnavailable."""
+    counts: Counter[KeyId] = Counter()
+    async for page in list_lost_changes(database):
+        for lost in page:
+            counts.update(find_affected_keys(lost.content))
+    return counts
+
+
+async def recover_changes(database: Database, report_progress: Callable[[int], None] = lambda _: None) -> int:
+    """Put back every missing change that still fits the stored records, and return how many did.
+
+    A change does not fit if its key has changed since, or if an earlier change is missing. It then stays in
+    ``lost_changes``. Can be interrupted and repeated. Raises RepositoryUnavailable.
+    """
+    remaining, recovered = await count_changes_by_key(database), 0
+    async for page in list_lost_changes(database):
+        for lost in page:
+            keys = find_affected_keys(lost.content)
+            complete = {key for key in keys if remaining[key] == 1}
+            try:
+                await database.write(partial(_recover, lost, keys - complete, complete))
+            except (ConflictError, DuplicateError, FormatError):
+                continue
+            remaining.subtract(keys)
+            recovered += 1
+        report_progress(recovered)
+    return recovered
+
+
+async def _recover(
+    lost: LostChange, incomplete: Iterable[KeyId], complete: Iterable[KeyId], transaction: Transaction
+) -> None:
+    # The row stays, so that a host that reports the same change later does not stop the domain again.
+    if not await transaction.execute(_SET_RECOVERED, (b"", lost.digest)):
+        raise ConflictError("the change is already recovered")
+    await replay_change(lost.content, transaction)
+    await transaction.execute(RECORD, (lost.content,))
+    # A key that was just put back must not be usable before its later changes, such as a revocation, are back too.
+    await _mark_keys(incomplete, transaction)
+    await _unmark_keys(complete, transaction)
+
+
+async def accept_losses(database: Database, now: int) -> int:
+    """Give up the missing changes, and return the new epoch. Can be repeated. Raises RepositoryUnavailable."""
+    # The epoch comes first: otherwise hosts would report the same changes again.
+    epoch = await SqlJournal(database).start_epoch(now)
+    async for page in list_lost_changes(database):
+        await database.write(partial(_discard, page))
+    while await database.write(lambda transaction: transaction.execute(_DELETE_RECOVERED)):
+        pass
+    return epoch
+
+
+async def _discard(page: Sequence[LostChange], transaction: Transaction) -> None:
+    for lost in page:
+        await _unmark_keys(find_affected_keys(lost.content), transaction)
+        await transaction.execute(_DELETE, (lost.digest,))
+
+
+async def _mark_keys(keys: Iterable[KeyId], transaction: Transaction) -> None:
+    for key_id in sorted(keys):
+        await transaction.execute(_MARK_KEY, (ROLLED_BACK, b"", key_id))
+
+
+async def _unmark_keys(keys: Iterable[KeyId], transaction: Transaction) -> None:
+    for key_id in sorted(keys):
+        await transaction.execute(_UNMARK_KEY, (ROLLED_BACK, key_id))

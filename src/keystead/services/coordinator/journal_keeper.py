@@ -1,0 +1,164 @@
+"""Orders changes into the journal, keeps this host's copy of it, and notices a database that has gone back in time.
+
+Every coordinator does this, whether or not it leads, so that each host has evidence of its own (``spec/journal.md``).
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Final, Literal, Protocol
+
+from keystead.core import journal, metrics
+from keystead.core.domain import change_request
+from keystead.core.ports import Clock
+from keystead.errors import InstallationDenied, KeysteadError
+from keystead.persistence.database import Database
+from keystead.persistence.journal import SqlJournal
+from keystead.persistence.journal_copy import JournalCopy
+from keystead.persistence.lost_changes import LossSummary, Verdict, check_evidence, summarize_losses
+from keystead.persistence.schema import SqlLevelRepository
+
+POLL_INTERVAL_SECONDS: Final = 0.25
+"""A change that the database loses sooner than this after its commit may go unnoticed."""
+PRUNE_INTERVAL_SECONDS: Final = 2.0
+ALLOWED_AFTER_LOSS: Final = (
+    change_request.RemoveHost,
+    change_request.RemoveMember,
+    change_request.RemoveOperator,
+    change_request.Recover,
+    change_request.RecordDestruction,
+    change_request.ReinstateDomainKey,
+)
+"""Changes of the domain that take access away, or that a recovery may need."""
+NEXT_STEP: Final = "run keystead repository losses, and see docs/how-to/recover-lost-changes.md"
+
+
+class ThrottledLog(Protocol):
+    """Logs events that may repeat at every attempt."""
+
+    def __call__(self, level: Literal["warning", "error"], event: str, /, **fields: object) -> None:
+        """Log an event, or count it if the same one was logged recently."""
+
+
+class JournalKeeper:
+    """The journal as one coordinator sees it. Used on the event loop."""
+
+    def __init__(
+        self,
+        database: Database,
+        copy: JournalCopy,
+        host: str,
+        is_member: Callable[[], Awaitable[bool]],
+        clock: Clock,
+        log: ThrottledLog,
+    ) -> None:
+        """``is_member`` returns whether the domain still lists this coordinator, whose host is named ``host``."""
+        self._database = database
+        self._journal = SqlJournal(database)
+        self._copy = copy
+        self._host = host
+        self._is_member = is_member
+        self._clock = clock
+        self._report = log
+        self._lock = asyncio.Lock()
+        self._losses: LossSummary | None = None
+        self._has_reported = False
+        self._is_working = True
+        self._next_prune = 0.0
+
+    def samples(self) -> Iterator[metrics.Sample]:
+        """Yield the metrics of the journal."""
+        yield metrics.LOST_CHANGES.sample(0 if self._losses is None else self._losses.changes)
+        yield metrics.JOURNAL_FAILING.sample(not self._is_working)
+
+    async def run(self) -> None:
+        """Keep the journal and the copy up to date until cancelled."""
+        while True:
+            try:
+                has_more = await self.update()
+            except KeysteadError as error:
+                self._is_working, has_more = False, False
+                self._report("warning", "journal_not_copied", copy=str(self._copy.path), reason=str(error))
+            else:
+                self._is_working = True
+            await asyncio.sleep(0 if has_more else POLL_INTERVAL_SECONDS)
+
+    async def update(self) -> bool:
+        """Do one round; return whether work is left for another one. Raises RepositoryError."""
+        async with self._lock:
+            # Before the copy is touched, so that a host with a full disk still orders changes for the others.
+            has_pending = await self._sequence()
+            await self._read_losses()
+            is_behind = await self._follow()
+            return await self._prune() or has_pending or is_behind
+
+    async def check_domain_change(self, change: change_request.DomainChange) -> None:
+        """Raise InstallationDenied if changes are missing and this one must wait for them; RepositoryError."""
+        if isinstance(change, ALLOWED_AFTER_LOSS):
+            return
+        if isinstance(change, change_request.DropDomainKey):
+            await self.update()  # a drop cannot be undone, so it does not rely on the last round
+        if await summarize_losses(self._database) is not None:
+            raise InstallationDenied(f"the database has lost changes, so hosts can only be removed: {NEXT_STEP}")
+
+    async def _sequence(self) -> bool:
+        is_in_use = await self._journal.read_newest() is not None
+        if is_in_use or await SqlLevelRepository(self._database).level() >= journal.FORMAT_LEVEL:
+            return await self._journal.sequence(self._clock.now())
+        # Going back to the earlier version drops the tables. A copy would then look like evidence of a loss.
+        await self._journal.discard_pending()
+        return False
+
+    async def _follow(self) -> bool:
+        """Copy a batch of new entries; return whether there are more."""
+        copy = await self._copy.open()
+        copied, newest = await copy.read_newest(), await self._journal.read_newest()
+        if copied == newest:
+            return False
+        if self._has_reported and self._losses is not None:
+            return False  # the copy stays as it is until an operator has decided
+        entries = await self._journal.read_durable(copied)
+        if entries is None:
+            return await self._compare(copy)
+        if entries:
+            await copy.append(entries)
+        return bool(entries) and newest is not None and entries[-1].position < newest.position
+
+    async def _compare(self, copy: SqlJournal) -> bool:
+        """Find out why the database does not continue the copy; return whether the copy can follow it again."""
+        if not await self._is_member():
+            self._report("warning", "journal_copy_ignored", reason="the domain does not list this coordinator")
+            return False
+        verdict, common_position = await check_evidence(self._database, copy, self._host)
+        self._has_reported = verdict is Verdict.ROLLED_BACK
+        if verdict is Verdict.ROLLED_BACK:
+            await self._read_losses()
+            return False
+        if verdict is Verdict.SUPERSEDED:
+            self._report("warning", "journal_copy_superseded", kept_as=str(await self._copy.set_aside()))
+        else:
+            await copy.truncate(common_position)
+        return True
+
+    async def _read_losses(self) -> None:
+        losses = self._losses = await summarize_losses(self._database)
+        if losses is None:
+            self._has_reported = False
+            return
+        self._report(
+            "error",
+            "changes_lost",
+            changes=losses.changes,
+            first_time=losses.first_time,
+            last_time=losses.last_time,
+            reported_by=losses.reporters,
+            next_step=NEXT_STEP,
+        )
+
+    async def _prune(self) -> bool:
+        if self._losses is not None or self._clock.monotonic() < self._next_prune:
+            return False
+        now = self._clock.now()
+        has_more = await self._journal.prune(now) | await (await self._copy.open()).prune(now, self._copy.max_bytes)
+        if not has_more:
+            self._next_prune = self._clock.monotonic() + PRUNE_INTERVAL_SECONDS
+        return has_more

@@ -1,0 +1,179 @@
+"""A real service on a database that goes back in time, or that shows a change which it never commits."""
+
+import json
+import shutil
+import sqlite3
+from contextlib import closing, suppress
+
+import pytest
+from botocore.exceptions import ClientError
+
+from tests.acceptance.probes import answer, wait_until
+from tests.acceptance.service import keystead, only_sqlite, running, status, stored
+from tests.postgresql import running_server
+
+pytestmark = pytest.mark.slow
+NO_RETRIES = {"retries": {"total_max_attempts": 1}}
+INTERNAL = "KMSInternalException"
+
+
+def wait_for_evidence(data):
+    """Return once the coordinator's copy of the journal has every committed change."""
+
+    def is_copied():
+        if stored(data, "SELECT 1 FROM journal_pending"):
+            return False
+        (copy,) = data.glob("coordinator/journal/*.sqlite")
+        with closing(sqlite3.connect(copy)) as connection:
+            copied = connection.execute("SELECT max(position) FROM journal").fetchall()
+        return copied == stored(data, "SELECT max(position) FROM journal")
+
+    wait_until(is_copied)
+
+
+def run_command(data, *words):
+    result = keystead("repository", *words, "--json", "--data", str(data))
+    assert result.returncode == 0, result.stderr
+    return json.loads(result.stdout)
+
+
+def create_key(kms):
+    return kms.create_key()["KeyMetadata"]
+
+
+def test_a_promoted_asynchronous_standby_is_noticed_and_its_missing_changes_are_recovered(tmp_path):
+    data = tmp_path / "data"
+    with running_server() as primary, primary.standby() as standby:
+        url = f"{primary.url(primary.new_database())},{standby.directory}"
+        with running(data, "--database", url) as service:
+            kms = service.client(**NO_RETRIES)
+            granted, untouched = create_key(kms), create_key(kms)
+            root = f"arn:aws:iam::{granted['AWSAccountId']}:root"
+            grant = kms.create_grant(KeyId=granted["KeyId"], GranteePrincipal=root, Operations=["Decrypt"])
+            wait_for_evidence(data)
+            position = primary.query("SELECT pg_current_wal_flush_lsn()")
+            wait_until(lambda: standby.query(f"SELECT pg_last_wal_replay_lsn() >= '{position}'") == "t")
+            standby.stop("fast")
+
+            kms.revoke_grant(KeyId=granted["KeyId"], GrantId=grant["GrantId"])
+            created = create_key(kms)
+            ciphertext = kms.encrypt(KeyId=created["KeyId"], Plaintext=b"payroll")["CiphertextBlob"]
+            wait_for_evidence(data)
+            primary.stop()
+            standby.start("fsync=off")
+            standby.promote()
+
+            wait_until(lambda: stored(data, "SELECT 1 FROM lost_changes"))
+            assert run_command(data, "losses")["keys"] == sorted([granted["KeyId"], created["KeyId"]])
+            result = keystead("status", "--data", str(data))
+            assert result.returncode != 0
+            assert "gone back in time" in result.stdout
+            assert "keystead repository recover" in result.stdout
+            wait_until(lambda: "changes_lost" in service.logs())
+            wait_until(lambda: answer(kms.encrypt, KeyId=untouched["KeyId"], Plaintext=b"x") == "served")
+            with pytest.raises(ClientError, match="lost changes to it"):
+                kms.encrypt(KeyId=granted["KeyId"], Plaintext=b"x")
+            with pytest.raises(ClientError, match="Changes are stopped"):
+                kms.create_key()
+            kms.disable_key(KeyId=untouched["KeyId"])
+
+            assert run_command(data, "recover") == {"recovered": 3, "remaining": 0}
+            assert kms.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"payroll"
+            assert kms.list_grants(KeyId=granted["KeyId"])["Grants"] == []
+            assert not kms.describe_key(KeyId=untouched["KeyId"])["KeyMetadata"]["Enabled"]
+            create_key(kms)
+            wait_until(lambda: status(data)["healthy"])
+
+
+@only_sqlite("it replaces the database's file")
+def test_evidence_survives_a_restart_and_only_the_operator_accepts_the_loss(tmp_path):
+    data, database = tmp_path / "data", tmp_path / "data" / "repository.sqlite"
+    with running(data) as service:
+        kms = service.client()
+        key = create_key(kms)["KeyId"]
+        with closing(sqlite3.connect(database)) as live, closing(sqlite3.connect(tmp_path / "snapshot")) as snapshot:
+            live.backup(snapshot)
+        kms.disable_key(KeyId=key)
+        request = ("domain", "request", "--data", str(data), "--sign-with", str(data / "operator" / "operator_key"))
+        assert keystead(*request, "add-domain-key").returncode == 0
+        wait_for_evidence(data)
+    for file in data.glob("repository.sqlite*"):
+        file.unlink()
+    shutil.copy(tmp_path / "snapshot", database)
+
+    with running(data) as service:
+        kms = service.client(**NO_RETRIES)
+        wait_until(lambda: stored(data, "SELECT 1 FROM lost_changes"))
+        assert answer(kms.encrypt, KeyId=key, Plaintext=b"x") == INTERNAL
+        assert "has lost changes" in keystead(*request, "add-domain-key").stderr
+        unconfirmed = keystead("repository", "accept-loss", "--data", str(data))
+        assert unconfirmed.returncode != 0
+        assert key in unconfirmed.stdout
+        assert not status(data)["healthy"]
+
+        assert run_command(data, "accept-loss", "--yes")["accepted"]["keys"] == [key]
+        wait_until(lambda: "journal_copy_superseded" in service.logs())
+        assert answer(kms.encrypt, KeyId=key, Plaintext=b"x") == "served"
+        create_key(kms)
+        assert status(data)["healthy"]
+
+        (superseded,) = data.glob("coordinator/journal/*.superseded")
+        conflicting = keystead("repository", "recover", "--from", str(superseded), "--data", str(data))
+        assert "changes that cannot be put back: 1" in conflicting.stderr  # the key has recorded a use since
+
+
+def test_a_change_that_only_a_cut_off_primary_had_is_harmless(tmp_path):
+    """A commit that waits in vain for the standby is visible on the primary after a restart."""
+    data = tmp_path / "data"
+    with running_server() as primary, primary.standby() as standby:
+        url = f"{primary.url(primary.new_database())},{standby.directory}"
+        primary.query("ALTER SYSTEM SET synchronous_standby_names = 'standby'")
+        primary.query("SELECT pg_reload_conf()")
+        with running(data, "--database", url) as service:
+            kms = service.client(**NO_RETRIES)
+            key = create_key(kms)["KeyId"]
+            kms.create_alias(AliasName="alias/payroll", TargetKeyId=key)
+            kms.encrypt(KeyId=key, Plaintext=b"x")
+            wait_for_evidence(data)
+            standby.stop("fast")
+            with pytest.raises(ClientError):
+                kms.disable_key(KeyId=key)
+            primary.stop()
+            primary.start("fsync=off")
+
+            def has_seen_the_change():
+                with suppress(ClientError):
+                    return not kms.describe_key(KeyId=key)["KeyMetadata"]["Enabled"]
+
+            wait_until(has_seen_the_change)
+            for _ in range(10):  # so that each module sees it
+                assert has_seen_the_change()
+            primary.stop()
+            standby.start("fsync=off")
+            standby.promote()
+
+            wait_until(lambda: answer(kms.create_key) == "served")
+            wait_for_evidence(data)
+            wait_until(lambda: answer(kms.encrypt, KeyId=key, Plaintext=b"x") == "served")
+            for _ in range(10):
+                kms.encrypt(KeyId=key, Plaintext=b"x")
+                assert kms.list_aliases()["Aliases"]
+            assert run_command(data, "losses")["changes"] == 0
+
+
+def test_a_restored_backup_starts_an_epoch_in_which_older_evidence_does_not_count(tmp_path):
+    data, restored, backup = tmp_path / "data", tmp_path / "restored", str(tmp_path / "backup")
+    with running(data) as service:
+        kms = service.client()
+        create_key(kms)
+        wait_for_evidence(data)
+        assert keystead("backup", "--data", str(data), "--to", backup, "--with-root-slots").returncode == 0
+        create_key(kms)
+        wait_for_evidence(data)
+    assert keystead("restore", backup, "--data", str(restored)).returncode == 0
+    assert not (restored / "coordinator" / "journal").exists()
+    shutil.copytree(data / "coordinator" / "journal", restored / "coordinator" / "journal")
+    with running(restored) as service:
+        wait_until(lambda: "journal_copy_superseded" in service.logs())
+        create_key(service.client())
+        assert run_command(restored, "losses")["changes"] == 0

@@ -1,0 +1,447 @@
+"""The change journal and the detection of a database that has gone back in time, on each engine."""
+
+import asyncio
+import random  # noqa: TID251 - seeded, for the history of a test
+from contextlib import asynccontextmanager
+
+import pytest
+
+from keystead.core import journal
+from keystead.core.domain import change_request
+from keystead.core.keys.record import Change, TokenChange
+from keystead.errors import ChangesStopped, ConflictError, InstallationDenied, KeyRolledBack, RepositoryUnavailable
+from keystead.persistence import copying, engine, lost_changes
+from keystead.persistence.journal import SqlJournal
+from keystead.persistence.journal_copy import JournalCopy
+from keystead.persistence.journal_replay import replay_change
+from keystead.services.coordinator.journal_keeper import JournalKeeper
+from tests.unit.persistence.conftest import ports_of
+from tests.unit.persistence.test_keys import KEY, NAME, NEW, OLD, OTHER, new_key, next_head, pointing
+from tests.unit.persistence.test_rewrapping import moved
+
+KEY_TABLES = ("keys", "living_keys", "key_tokens", "key_attachments", "aliases")
+
+
+class Clock:
+    time = 1_700_000_000_000
+
+    def now(self):
+        return self.time
+
+    def monotonic(self):
+        return self.time / 1000
+
+
+class Host:
+    """A coordinator's part, which can be restarted."""
+
+    def __init__(self, cluster, name):
+        self.cluster, self.name = cluster, name
+        self.copy = JournalCopy(cluster.folder / name / "journal.sqlite")
+        self.is_listed = True
+        self.events = []
+        self._start()
+
+    def _start(self):
+        async def is_member():
+            return self.is_listed
+
+        def log(_level, event, **_fields):
+            self.events.append(event)
+
+        self.keeper = JournalKeeper(self.cluster.database, self.copy, self.name, is_member, self.cluster.clock, log)
+
+    async def restart(self):
+        await self.copy.close()
+        self._start()
+
+    async def catch_up(self):
+        for _ in range(1000):
+            if not await self.keeper.update():
+                return
+        pytest.fail("the keeper never finishes its work")
+
+
+class Cluster:
+    """A database with two hosts. Tests take snapshots of all its rows, and roll it back to them."""
+
+    def __init__(self, database, folder):
+        self.database, self.folder, self.clock = database, folder, Clock()
+        self.ports = ports_of(database)
+        self.journal = SqlJournal(database)
+        self.a, self.b = Host(self, "a"), Host(self, "b")
+
+    async def create(self, key_id=KEY):
+        await self.ports.writer.apply(Change((new_key(key_id),)))
+
+    async def change(self, head, key_id=KEY, *, revokes_access=False, **fields):
+        stored = await self.ports.reader.record(key_id)
+        change = Change((next_head(head, stored.head, key_id=key_id, **fields),))
+        await self.ports.writer.apply(change, revokes_access=revokes_access)
+
+    async def snapshot(self, tables=copying.TABLES):
+        return {table: sorted(map(tuple, await self.database.fetch(f"SELECT * FROM {table}"))) for table in tables}  # noqa: S608
+
+    async def roll_back(self, snapshot):
+        async def restore(transaction):
+            for table in reversed(snapshot):
+                await transaction.execute(f"DELETE FROM {table}")  # noqa: S608
+            for table, rows in snapshot.items():
+                for row in rows:
+                    await transaction.execute(f"INSERT INTO {table} VALUES ({', '.join('?' * len(row))})", row)  # noqa: S608
+
+        await self.database.write(restore)
+
+    async def catch_up(self):
+        await self.a.catch_up()
+        await self.b.catch_up()
+
+    async def count_lost(self):
+        summary = await lost_changes.summarize_losses(self.database)
+        return 0 if summary is None else summary.changes
+
+    async def lose_a_change(self):
+        """Lose a change of KEY that both hosts have seen. OTHER is not affected."""
+        await self.create()
+        await self.create(OTHER)
+        await self.catch_up()
+        before = await self.snapshot()
+        await self.change(b"disabled")
+        await self.catch_up()
+        await self.roll_back(before)
+
+
+@asynccontextmanager
+async def open_cluster(repository, folder):
+    async with engine.opened(repository) as database:
+        cluster = Cluster(database, folder)
+        try:
+            await cluster.ports.fence.admit(OLD, 1)
+            yield cluster
+        finally:
+            await cluster.a.copy.close()
+            await cluster.b.copy.close()
+
+
+@pytest.fixture
+def run(repository, tmp_path):
+    """Run a script on a new cluster."""
+
+    def run_script(script):
+        async def main():
+            async with open_cluster(repository, tmp_path) as cluster:
+                await script(cluster)
+
+        asyncio.run(main())
+
+    return run_script
+
+
+def test_a_lost_change_blocks_its_key_and_all_changes_but_revocations(run):
+    async def script(cluster):
+        await cluster.lose_a_change()
+        await cluster.a.restart()
+        await cluster.a.catch_up()
+        assert await lost_changes.count_changes_by_key(cluster.database) == {KEY: 1}
+        assert "changes_lost" in cluster.a.events
+        assert next(cluster.a.keeper.samples()).value == 1
+        with pytest.raises(KeyRolledBack):
+            await cluster.ports.reader.record(KEY)
+        with pytest.raises(ChangesStopped):
+            await cluster.change(b"enabled", OTHER)
+        with pytest.raises(ChangesStopped):
+            await cluster.ports.writer.apply(Change((), (pointing(NAME, OTHER, None),)))
+        with pytest.raises(ChangesStopped):
+            await cluster.ports.writer.remove(OTHER, new_key(OTHER).head)
+        await cluster.change(b"revoked", OTHER, revokes_access=True)
+        assert (await cluster.ports.reader.record(OTHER)).head == b"revoked"
+
+    run(script)
+
+
+def test_no_domain_key_is_dropped_after_a_loss_but_hosts_can_be_removed(run):
+    async def script(cluster):
+        await cluster.lose_a_change()
+        drop = change_request.DropDomainKey(OLD, (), ())
+        for change in (drop, change_request.AddDomainKey()):  # the drop itself must notice the loss
+            with pytest.raises(InstallationDenied, match="has lost changes"):
+                await cluster.a.keeper.check_domain_change(change)
+        await cluster.a.keeper.check_domain_change(change_request.RemoveHost((), (bytes(16),)))
+
+    run(script)
+
+
+def test_a_loss_is_noticed_although_the_database_went_on_beyond_it(run):
+    async def script(cluster):
+        await cluster.create()
+        await cluster.create(OTHER)
+        await cluster.catch_up()
+        before = await cluster.snapshot()
+        await cluster.change(b"disabled")
+        await cluster.a.catch_up()
+        await cluster.roll_back(before)
+        for number in range(3):
+            await cluster.change(b"later %d" % number, OTHER)
+            await cluster.b.catch_up()
+        assert await cluster.count_lost() == 0
+        await cluster.a.catch_up()
+        assert await lost_changes.count_changes_by_key(cluster.database) == {KEY: 1}
+        assert await lost_changes.recover_changes(cluster.database) == 1
+        assert (await cluster.ports.reader.record(KEY)).head == b"disabled"
+        assert (await cluster.ports.reader.record(OTHER)).head == b"later 2"
+
+    run(script)
+
+
+def test_a_host_that_returns_after_the_recovery_raises_no_alarm(run):
+    async def script(cluster):
+        await cluster.lose_a_change()
+        await cluster.a.catch_up()
+        await lost_changes.recover_changes(cluster.database)
+        await cluster.change(b"enabled again")
+        await cluster.catch_up()
+        assert "changes_lost" not in cluster.b.events
+        assert await (await cluster.b.copy.open()).read_newest() == await cluster.journal.read_newest()
+
+    run(script)
+
+
+def test_a_lost_entry_whose_changes_survived_raises_no_alarm(run):
+    async def script(cluster):
+        await cluster.create()
+        before = await cluster.snapshot()
+        await cluster.catch_up()
+        await cluster.roll_back(before)
+        await cluster.change(b"second")
+        await cluster.catch_up()
+        assert cluster.a.events == cluster.b.events == []
+        assert await (await cluster.a.copy.open()).read_newest() == await cluster.journal.read_newest()
+
+    run(script)
+
+
+def test_an_accepted_loss_supersedes_the_evidence_of_hosts_that_were_away(run):
+    async def script(cluster):
+        await cluster.lose_a_change()
+        await cluster.a.catch_up()
+        await lost_changes.accept_losses(cluster.database, cluster.clock.now())
+        await cluster.catch_up()
+        assert await cluster.count_lost() == 0
+        assert cluster.b.events == ["journal_copy_superseded"]
+        assert (await cluster.ports.reader.record(KEY)).head == new_key().head
+
+        async with engine.opened(str(cluster.b.copy.path.with_suffix(".superseded"))) as kept:
+            await lost_changes.check_evidence(cluster.database, SqlJournal(kept), "file", any_epoch=True)
+        assert await lost_changes.recover_changes(cluster.database) == 1
+        assert (await cluster.ports.reader.record(KEY)).head == b"disabled"
+
+    run(script)
+
+
+def test_a_rollback_to_an_older_epoch_is_noticed(run):
+    async def script(cluster):
+        before = await cluster.snapshot()
+        await cluster.journal.start_epoch(cluster.clock.now())
+        await cluster.create()
+        await cluster.catch_up()
+        await cluster.roll_back(before)
+        await cluster.catch_up()
+        assert await cluster.count_lost() == 1
+
+    run(script)
+
+
+def test_the_evidence_of_a_removed_host_does_not_count(run):
+    async def script(cluster):
+        await cluster.lose_a_change()
+        cluster.b.is_listed = False
+        await cluster.b.catch_up()
+        assert await cluster.count_lost() == 0
+
+    run(script)
+
+
+def test_a_key_that_changed_after_the_rollback_stays_blocked(run):
+    async def script(cluster):
+        await cluster.lose_a_change()
+        await cluster.change(b"changed before any host noticed")
+        await cluster.catch_up()
+        assert await lost_changes.recover_changes(cluster.database) == 0
+        with pytest.raises(KeyRolledBack):
+            await cluster.ports.reader.record(KEY)
+
+    run(script)
+
+
+def test_a_recovered_key_is_not_usable_before_its_last_change_is_back(run, monkeypatch):
+    async def fail_at_second_change(content, transaction):
+        if b"disabled" in content:
+            raise RepositoryUnavailable("the connection was lost")
+        await replay_change(content, transaction)
+
+    async def script(cluster):
+        before = await cluster.snapshot()
+        await cluster.create()
+        await cluster.change(b"disabled")
+        await cluster.catch_up()
+        await cluster.roll_back(before)
+        await cluster.catch_up()
+        with monkeypatch.context() as patch:
+            patch.setattr(lost_changes, "replay_change", fail_at_second_change)
+            with pytest.raises(RepositoryUnavailable):
+                await lost_changes.recover_changes(cluster.database)
+        with pytest.raises(KeyRolledBack):
+            await cluster.ports.reader.record(KEY)
+        assert await lost_changes.recover_changes(cluster.database) == 1
+        assert (await cluster.ports.reader.record(KEY)).head == b"disabled"
+
+    run(script)
+
+
+def test_a_rollback_beyond_the_copy_is_reported_as_incomplete(run):
+    async def script(cluster):
+        await cluster.create()
+        await cluster.catch_up()
+        before = await cluster.snapshot()
+        await cluster.change(b"disabled")
+        await cluster.catch_up()
+        cluster.clock.time += journal.RETENTION_MS + 1
+        await cluster.create(OTHER)
+        await cluster.catch_up()
+        await cluster.roll_back(before)
+        await cluster.catch_up()
+        assert await lost_changes.recover_changes(cluster.database) == 1
+        assert not (await lost_changes.summarize_losses(cluster.database)).is_complete
+
+    run(script)
+
+
+def test_a_host_that_was_away_for_longer_than_the_retention_follows_again(run):
+    async def script(cluster):
+        await cluster.create()
+        await cluster.catch_up()
+        for number in range(2):
+            cluster.clock.time += journal.RETENTION_MS + 1
+            await cluster.change(b"state %d" % number)
+            await cluster.a.catch_up()
+        assert await cluster.journal.read_oldest_position() == 3
+        await cluster.b.catch_up()
+        assert cluster.b.events == []
+        assert await (await cluster.b.copy.open()).read_newest() == await cluster.journal.read_newest()
+
+    run(script)
+
+
+def test_the_journal_is_pruned_to_its_size(run):
+    async def script(cluster):
+        await cluster.create()
+        for number in range(5):
+            await cluster.change(b"%d" % number * 1000)
+            await cluster.journal.sequence(0)
+        assert await cluster.journal.prune(0, max_bytes=2500)
+        assert await cluster.journal.read_oldest_position() == 3
+
+    run(script)
+
+
+def test_a_failed_change_is_not_recorded(run):
+    async def script(cluster):
+        with pytest.raises(ConflictError):
+            await cluster.ports.writer.apply(Change((next_head(b"head", b"never stored"),)))
+        await cluster.catch_up()
+        assert await cluster.journal.read_newest() is None
+
+    run(script)
+
+
+def test_no_evidence_is_kept_while_an_upgrade_can_be_undone(run):
+    async def script(cluster):
+        await cluster.database.write(lambda work: work.execute("INSERT INTO alembic_version VALUES ('0009')"))
+        await cluster.create()
+        await cluster.catch_up()
+        assert await cluster.snapshot(("journal", "journal_pending")) == {"journal": [], "journal_pending": []}
+
+    run(script)
+
+
+def test_a_front_end_can_write_before_the_coordinator_has_added_the_journal(repository, tmp_path):
+    async def main():
+        async with engine.opened(repository) as database:
+            await database.write(lambda work: work.execute("INSERT INTO alembic_version VALUES ('0009')"))
+        assert await engine.undo_upgrade(repository)
+        async with open_cluster(repository, tmp_path) as cluster:
+            await cluster.create()
+            await engine.upgrade(repository)
+            await cluster.create(OTHER)
+            assert len(await cluster.database.fetch("SELECT id FROM journal_pending")) == 1
+
+    asyncio.run(main())
+
+
+def test_keys_that_were_rewrapped_under_a_lost_domain_key_are_recovered(run):
+    async def script(cluster):
+        await cluster.create()
+        await cluster.catch_up()
+        before = await cluster.snapshot()
+        await cluster.ports.fence.admit(NEW, 2)
+        (listed,) = await cluster.ports.resting.page_under(OLD, "", 10)
+        await cluster.ports.rewrap.rewrap(1, [moved(listed)], 0)
+        await cluster.change(b"disabled", domain_key=NEW)
+        await cluster.catch_up()
+        expected = await cluster.snapshot(KEY_TABLES)
+        await cluster.roll_back(before)
+        await cluster.catch_up()
+        assert await lost_changes.recover_changes(cluster.database) == 2
+        assert await cluster.snapshot(KEY_TABLES) == expected
+
+    run(script)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_recovery_restores_exactly_the_state_after_concurrent_random_changes(run, seed, monkeypatch):
+    monkeypatch.setattr(journal, "MAX_BATCH_BYTES", 600)
+    dice = random.Random(seed)
+    keys = [f"key-{number}" for number in range(6)]
+
+    async def write_randomly(cluster):
+        for _ in range(15):
+            key_id = dice.choice(keys)
+            stored = await cluster.ports.reader.record(key_id)
+            holder = await cluster.ports.reader.alias(new_key().account, new_key().region, NAME)
+            token = TokenChange(dice.randint(1, 3), OLD, dice.randbytes(8))
+            changed = (
+                new_key(key_id)
+                if stored is None
+                else next_head(dice.randbytes(16), stored.head, key_id=key_id, tokens=(token,))
+            )
+            aliases = (pointing(NAME, None if holder else key_id, holder),) if dice.random() < 0.4 else ()
+            (outcome,) = await asyncio.gather(
+                cluster.ports.writer.apply(Change((changed,), aliases)), return_exceptions=True
+            )
+            assert not isinstance(outcome, RepositoryUnavailable)
+
+    async def follow(host):
+        for _ in range(5):
+            await host.keeper.update()
+
+    async def script(cluster):
+        async def run_round():
+            await asyncio.gather(*(write_randomly(cluster) for _ in range(3)), follow(cluster.a), follow(cluster.b))
+
+        await run_round()
+        before = await cluster.snapshot()
+        await run_round()
+        await cluster.catch_up()
+        assert cluster.a.events == cluster.b.events == []
+        expected = await cluster.snapshot(KEY_TABLES)
+        await cluster.roll_back(before)
+        await cluster.catch_up()
+        assert await lost_changes.recover_changes(cluster.database) > 5
+        await cluster.catch_up()
+        assert await cluster.count_lost() == 0
+        assert await cluster.snapshot(KEY_TABLES) == expected
+        entries = [entry async for entry in cluster.journal.read_newest_first()]
+        assert all(entry.hash == journal.hash_entry(entry) for entry in entries)
+        assert [entry.previous for entry in entries] == [*(entry.hash for entry in entries[1:]), b""]
+
+    run(script)
