@@ -8,8 +8,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from botocore.exceptions import ClientError
 
+from keystead.host.data_directory import OBJECT_STORE_READ_ONLY_KEY
 from keystead.host.terminal import Exit
+from tests.acceptance.object_cleanup import Backend
 from tests.acceptance.service import Service
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
@@ -29,7 +32,7 @@ def client(storage: Service) -> Any:
 def decrypt(storage: Service, target: Path, key: str, **changed: str) -> subprocess.CompletedProcess[str]:
     """Run the command in an environment that does not name the storage service."""
     configuration = tomllib.loads((storage.data / "run" / "storage.toml").read_text())
-    credentials = storage.data / configuration["object_store_credentials"]
+    credentials = storage.data / OBJECT_STORE_READ_ONLY_KEY
     environment = {name: value for name, value in storage.environment.items() if name != "AWS_ENDPOINT_URL_S3"}
     where = ("--object-store", configuration["object_store"], "--credentials", str(credentials))
     return subprocess.run(
@@ -45,7 +48,7 @@ def test_objects_open_with_the_customers_permission_alone(storage: Service, clie
     """Stored at once or in parts, and after their data key was encrypted again."""
     whole, second = os.urandom(200_000), os.urandom(70_000)
     client.put_object(Bucket=BUCKET, Key="folder/whole.bin", Body=whole)
-    upload = client.create_multipart_upload(Bucket=BUCKET, Key="parts")["UploadId"]
+    upload = client.create_multipart_upload(Bucket=BUCKET, Key="parts", Tagging="team=red")["UploadId"]
     first = os.urandom(PART)
     parts = [
         {"PartNumber": number, "ETag": client.upload_part(**at, PartNumber=number, Body=body)["ETag"]}
@@ -64,6 +67,28 @@ def test_objects_open_with_the_customers_permission_alone(storage: Service, clie
         ended = decrypt(storage, tmp_path / "opened", key)
         assert ended.returncode == 0, ended.stderr
         assert (tmp_path / "opened").read_bytes() == content
+
+
+def test_the_read_only_access_key_changes_nothing(storage: Service, client: Any) -> None:
+    """Someone who may decrypt could otherwise store content that the service would serve as verified."""
+    client.put_object(Bucket=BUCKET, Key="kept", Body=b"kept")
+    url = tomllib.loads((storage.data / "run" / "storage.toml").read_text())["object_store"]
+    reader, name = Backend(url, storage.data / OBJECT_STORE_READ_ONLY_KEY).client, {"Bucket": BUCKET, "Key": "kept"}
+    rule = {"Status": "Enabled", "Filter": {"Prefix": ""}, "Expiration": {"Days": 1}}
+    changes = {
+        "put_object": name | {"Body": b"other"},
+        "copy_object": name | {"CopySource": f"{BUCKET}/kept", "MetadataDirective": "REPLACE"},
+        "create_multipart_upload": name,
+        "put_object_tagging": name | {"Tagging": {"TagSet": [{"Key": "a", "Value": "b"}]}},
+        "delete_object": name,
+        "put_bucket_lifecycle_configuration": {"Bucket": BUCKET, "LifecycleConfiguration": {"Rules": [rule]}},
+        "put_bucket_policy": {"Bucket": BUCKET, "Policy": "{}"},
+        "delete_bucket": {"Bucket": BUCKET},
+    }
+    for operation, arguments in changes.items():
+        with pytest.raises(ClientError, match="AccessDenied"):
+            getattr(reader, operation)(**arguments)
+    assert client.get_object(**name)["Body"].read() == b"kept"
 
 
 def test_nothing_is_written_without_permission_or_object(storage: Service, client: Any, tmp_path: Path) -> None:

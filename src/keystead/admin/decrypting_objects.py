@@ -40,6 +40,14 @@ _PATIENCE: Final = 30.0
 _TIMESTAMP: Final = "%Y%m%dT%H%M%SZ"
 
 
+class _UncachedAmendments(Amendments):
+    """Always looks for the amendment. For a single object that is cheaper, and needs no permission to list."""
+
+    async def may_exist(self, _bucket: str, /) -> bool:
+        """Return True."""
+        return True
+
+
 def object_name(url: str, version: str) -> ObjectName:
     """Return the object that ``s3://BUCKET/KEY`` names; raises UsageError."""
     scheme, _, rest = url.partition("://")
@@ -68,7 +76,7 @@ async def _decrypted(name: ObjectName, target: Path, url: str, signer: Signer) -
     store, clock = ObjectStore(url, signer, HostClock()), HostClock()
     await store.start()
     try:
-        reader = ObjectReader(store, Amendments(store, RecentObjects(store, clock), _no_level))
+        reader = ObjectReader(store, _UncachedAmendments(store, RecentObjects(store, clock), _no_level))
         found = await reader.find(name, {})
         found.response.close()
         with _data_key(found) as key, _whole(target) as output:

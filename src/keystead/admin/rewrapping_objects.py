@@ -194,8 +194,13 @@ def _rewrapped(client: StorageClient, bucket: str, key_id: str, key: str, versio
     """Rewrap one version; return the problem, or an empty text."""
     query = "rewrap=" + (f"&versionId={quote(version, _SAFE)}" if version else "")
     path = f"/{bucket}/{quote(key, f'/{_SAFE}')}"
-    status, body = client.request("POST", path, query, {KEY: key_id} if key_id else {})
-    return "" if status < _FAILED or status == _MISSING else _problem(body)  # whoever deleted it needs no key
+    # A version that was deleted meanwhile needs no key. But one wrong 404 must not leave a live one under the old key.
+    for _ in range(2):
+        status, body = client.request("POST", path, query, {KEY: key_id} if key_id else {})
+        problem = "" if status < _FAILED else _problem(body)
+        if not problem.startswith(("NoSuchKey:", "NoSuchVersion:")):
+            return problem
+    return ""
 
 
 def _problem(body: bytes) -> str:

@@ -35,6 +35,7 @@ from keystead.services.storage.object_store import ObjectStore
 from keystead.services.storage.recent import RecentObjects
 from keystead.services.storage.records import BucketRecords
 from keystead.services.storage.renewal import RecordRenewal
+from keystead.services.storage.sweep import Sweeper
 from keystead.transport import authentication_client, unix
 from keystead.transport.record_renewal_client import renew_records
 
@@ -141,6 +142,7 @@ def serve(config: Path) -> int:
     )
     lasting = [
         renewal.run(log.reporter("bucket_records_not_renewed")),
+        Sweeper(store, clock).run(log.reporter("sweep_failed")),
         *(region.pool.run() for region in served),
         *(region.follow_standbys(log) for region in served),
         authentication.run(),

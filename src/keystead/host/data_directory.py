@@ -35,6 +35,8 @@ OBJECT_STORE: Final = Path("object-store")
 """Folder of the embedded object store, in the directory of the first region."""
 OBJECT_STORE_KEY: Final = OBJECT_STORE / "access-key"
 """File with the id of its access key and, on a second line, the secret."""
+OBJECT_STORE_READ_ONLY_KEY: Final = OBJECT_STORE / "read-only-access-key"
+"""The same for an access key that cannot change anything, for ``keystead objects decrypt``."""
 INSTALLATION: Final = Path("installation.toml")
 _LOCK: Final = "lock"
 _MODE: Final = 0o700

@@ -1,7 +1,7 @@
 """The embedded object store, SeaweedFS: its configuration and its command line.
 
 By default it serves everything to everybody, on a dozen ports. Here it listens on the loopback address alone. Its S3
-port answers only requests that are signed with one access key. On all others its parts speak to each other, over TLS
+port answers only requests that are signed with its access keys. On all others its parts speak to each other, over TLS
 with a certificate that nobody else has.
 
 It acknowledges writes without syncing them, and has no option that syncs data, index and names. So its folder has the
@@ -23,7 +23,7 @@ import msgspec
 from keystead.core.ports import Randomness
 from keystead.core.protocols.sigv4.any_request import Signer
 from keystead.errors import NotFoundError, OperatorError
-from keystead.host.data_directory import LOGS, OBJECT_STORE, OBJECT_STORE_KEY
+from keystead.host.data_directory import LOGS, OBJECT_STORE, OBJECT_STORE_KEY, OBJECT_STORE_READ_ONLY_KEY
 from keystead.host.endpoint import PAUSE, healthy, response
 from keystead.host.listener import bind
 from keystead.host.optional_packages import installation
@@ -161,14 +161,14 @@ def free_ports(data: Path) -> tuple[int, ...]:
 def prepare(build: WeedBuild, ports: Sequence[int], now: int, randomness: Randomness) -> Role:
     """Write the configuration of the object store in this data directory, and return its role.
 
-    The first start creates the access key. ``now`` is in milliseconds since the epoch. Raises OperatorError if the
+    The first start creates the access keys. ``now`` is in milliseconds since the epoch. Raises OperatorError if the
     stored files cannot be made synchronous.
     """
     disk = HostDisk(OBJECT_STORE)
     certificate, key = self_signed([_HOST], now)
     disk.write(_CERTIFICATE, certificate)
     disk.write(_KEY, key)
-    disk.write(_IDENTITIES, _identities(*_access_key(disk, randomness)))
+    disk.write(_IDENTITIES, _identities(disk, randomness))
     for name, content in _settings(ports).items():
         disk.write(f"{name}.toml", content.encode())
     disk.write(_CHOSEN_PORTS, msgspec.json.encode(ports))
@@ -228,20 +228,24 @@ def _socket(option: str, port: int) -> Path:
     return Path(f"/tmp/seaweedfs-{option.partition('.')[0]}-grpc-{port}.sock")  # noqa: S108
 
 
-def _access_key(disk: HostDisk, randomness: Randomness) -> tuple[str, str]:
-    content = disk.read(OBJECT_STORE_KEY.name)
+def _access_key(disk: HostDisk, file: Path, randomness: Randomness) -> dict[str, str]:
+    content = disk.read(file.name)
     if content is None:
         secret = bytearray(32)
         randomness.fill(secret)
         content = f"{randomness.token(10).hex()}\n{secret.hex()}\n".encode()
-        disk.write(OBJECT_STORE_KEY.name, content)
+        disk.write(file.name, content)
     identifier, secret_key = content.decode().split()
-    return identifier, secret_key
+    return {"accessKey": identifier, "secretKey": secret_key}
 
 
-def _identities(identifier: str, secret: str) -> bytes:
-    credentials = [{"accessKey": identifier, "secretKey": secret}]
-    return msgspec.json.encode({"identities": [{"name": "storage", "credentials": credentials, "actions": ["Admin"]}]})
+def _identities(disk: HostDisk, randomness: Randomness) -> bytes:
+    users = (("storage", OBJECT_STORE_KEY, ["Admin"]), ("reader", OBJECT_STORE_READ_ONLY_KEY, ["Read", "List"]))
+    identities = [
+        {"name": name, "credentials": [_access_key(disk, file, randomness)], "actions": actions}
+        for name, file, actions in users
+    ]
+    return msgspec.json.encode({"identities": identities})
 
 
 def _settings(ports: Sequence[int]) -> dict[str, str]:

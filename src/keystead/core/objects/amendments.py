@@ -19,6 +19,8 @@ from keystead.primitives.digest import sha256
 
 LEVEL: Final = 3
 """The format level from which on there are amendments."""
+AMENDMENTS_PREFIX: Final = "amendments/"
+"""In the system bucket."""
 MOST_DATA_KEYS: Final = 32
 """Former materials of a key whose data keys are kept for restored backups."""
 
@@ -58,7 +60,7 @@ def mark_of(bucket: str) -> str:
 def amendments_of(name: ObjectName) -> str:
     """Return how the names of all amendments under an object's name begin; without a key, of those in its bucket."""
     digest = f"{sha256(stored_name(name.key).encode()).hex()}-" if name.key else ""
-    return f"{SYSTEM_BUCKET}/amendments/{name.bucket}/{digest}"
+    return f"{SYSTEM_BUCKET}/{AMENDMENTS_PREFIX}{name.bucket}/{digest}"
 
 
 def amendment_name(name: ObjectName, original: str) -> str:

@@ -5,7 +5,7 @@ one could not see, and one that is killed leaves nothing half done.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Final, TypeAlias
 
 from keystead.core.objects.amendments import (
@@ -18,6 +18,8 @@ from keystead.core.objects.amendments import (
     mark_of,
 )
 from keystead.core.objects.requests import SYSTEM_BUCKET, ObjectName
+from keystead.core.tokens.ciphertext_blob import decode_any
+from keystead.errors import FormatError, ServiceError
 from keystead.services.storage.object_store import ObjectStore, quoted
 from keystead.services.storage.recent import FRESH, RecentObjects
 from keystead.services.storage.stored_listings import pages
@@ -27,6 +29,17 @@ ReadLevel: TypeAlias = Callable[[], Awaitable[int]]
 _ANNOUNCED: Final = b"soon"
 _KNOWN: Final = b"now"
 """What the mark of a bucket has while some service may still take it for missing, and afterwards."""
+
+
+class DamagedAmendment(ServiceError):
+    """An amendment is not what a storage service wrote. That is permanent, so clients must not retry."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "InvalidObjectState",
+            "The record of this object's current key, tags and metadata is damaged in the object store. "
+            f"Restore the bucket {SYSTEM_BUCKET} there from a backup, or store the object again.",
+        )
 
 
 class Amendments:
@@ -46,12 +59,27 @@ class Amendments:
     async def read(self, name: ObjectName, original: str) -> tuple[Amendment | None, str]:
         """Return the amendment of the stored object with this metadata, and its ETag; None and empty without one.
 
-        Raises FormatError for one that no storage service wrote.
+        Raises DamagedAmendment for one that no storage service wrote.
         """
-        if not await self._recent.read(mark_of(name.bucket)):
+        if not await self.may_exist(name.bucket):
             return None, ""
         content, etag = await self._store.get(amendment_name(name, original))
-        return (decode_amendment(content) if content else None), etag
+        if not content and not etag:
+            return None, ""
+        try:
+            amendment = decode_amendment(content)
+            for data_key in amendment.data_keys:
+                decode_any(data_key.encrypted)
+        except FormatError:
+            raise DamagedAmendment from None
+        return amendment, etag
+
+    async def may_exist(self, bucket: str, /) -> bool:
+        """Whether a bucket has amendments, or is about to get its first one."""
+        # The mark alone is not enough: if it were lost, all objects would fall back to their original keys and tags.
+        return bool(await self._recent.read(mark_of(bucket))) or await self._recent.has_objects(
+            amendments_of(ObjectName(bucket, ""))
+        )
 
     async def announce(self, bucket: str) -> None:
         """Have every storage service look for amendments in a bucket, before the first one is written.
@@ -74,7 +102,7 @@ class Amendments:
 
     async def list(self, name: ObjectName) -> tuple[str, ...]:
         """Return where the amendments under an object's name are; without a key, all of its bucket."""
-        if not await self._recent.read(mark_of(name.bucket)):
+        if not await self.may_exist(name.bucket):
             return ()
         prefix = quoted(amendments_of(name).partition("/")[2])
         return tuple(
@@ -85,7 +113,7 @@ class Amendments:
             ]
         )
 
-    async def delete(self, places: tuple[str, ...]) -> None:
+    async def delete(self, places: Iterable[str]) -> None:
         """Delete amendments of objects that are gone, which nobody reads any more."""
         for place in places:
             await self._store.read("DELETE", place)

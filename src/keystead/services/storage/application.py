@@ -16,7 +16,7 @@ from keystead.core.objects.cross_origin import shared
 from keystead.core.objects.documents import document, parse_document
 from keystead.core.objects.headers import BYPASS
 from keystead.core.objects.names import key_of, stored_name
-from keystead.core.objects.requests import address, check_bucket_name, parse
+from keystead.core.objects.requests import ObjectName, address, check_bucket_name, parse
 from keystead.core.ports import Clock, Randomness
 from keystead.core.protocols.authentication import MOST_DELETED, StorageRequest
 from keystead.core.request_ids import RequestIds, format_request_id
@@ -30,6 +30,7 @@ from keystead.services.storage.customers import AuthenticationService, Customers
 from keystead.services.storage.listings import Listings
 from keystead.services.storage.object_store import ObjectStore, require_success
 from keystead.services.storage.objects import Objects, selected
+from keystead.services.storage.part_records import gathered
 from keystead.services.storage.recent import RecentObjects
 from keystead.services.storage.records import BucketRecords
 from keystead.services.storage.stored_objects import StoredObjects
@@ -97,7 +98,7 @@ class Application:
         records, amendments = BucketRecords(store, recent), Amendments(store, recent, level)
         customers = Customers(authorization, keys, records)
         stored = StoredObjects(store, customers, amendments, randomness)
-        changes = Changes(store, customers, stored, amendments)
+        changes = Changes(store, customers, stored, amendments, clock)
         transfers = Transfers(clock)
         objects = Objects(store, customers, stored, changes, transfers, randomness)
         uploads = Uploads(store, customers, stored, transfers, randomness)
@@ -105,6 +106,7 @@ class Application:
         listings = Listings(store, customers)
         self._store = store
         self._customers = customers
+        self._changes = changes
         self._domain = domain
         self._report = report
         self._request_ids = RequestIds(randomness)
@@ -213,6 +215,8 @@ class Application:
         headers["content-md5"] = b64encode(md5(stored, usedforsecurity=False).digest()).decode()
         response, answer = await self._store.read("POST", received.parsed.target.bucket, "delete", headers, stored)
         require_success(response, answer)
+        names = {ObjectName(received.parsed.target.bucket, key) for key, _ in listed}
+        await gathered([partial(self._changes.clean_up, name) for name in names])
         result = parse_document(answer)
         for name in result.iterfind("*/{*}Key"):
             name.text = key_of(name.text or "")

@@ -1,9 +1,11 @@
 """Makes, lists and deletes buckets, and keeps their records."""
 
+from contextlib import suppress
 from typing import Final
 
 from aiohttp.web import BaseRequest, Response
 
+from keystead.core.objects.amendments import mark_of
 from keystead.core.objects.data_keys import write_tagging
 from keystead.core.objects.documents import Content, document, name_of, parse_document
 from keystead.core.objects.headers import BYPASS
@@ -17,11 +19,12 @@ from keystead.services.storage.answers import XML, object_headers, xml_answer
 from keystead.services.storage.bodies import Body
 from keystead.services.storage.customers import Customers, ReceivedRequest
 from keystead.services.storage.listings import decode_token, encode_token, page_size
-from keystead.services.storage.object_store import ObjectStore, quoted, require_success
+from keystead.services.storage.object_store import ObjectStore, quoted, require_success, unavailable
 from keystead.services.storage.objects import selected
 from keystead.services.storage.records import BucketRecords
 from keystead.services.storage.stored_listings import pages
 from keystead.services.storage.stored_objects import place
+from keystead.services.storage.upload_records import delete_upload_records, list_upload_digests
 
 _CONFIGURATION: Final = 1024 * 1024
 """Bytes of the longest configuration of a bucket."""
@@ -98,7 +101,7 @@ class Buckets:
         await self._records.remove(bucket)
 
     async def delete(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
-        """Delete an empty bucket.
+        """Delete an empty bucket, with its amendments and unfinished uploads.
 
         Raises ServiceError BucketNotEmpty while it has versions of deleted objects, which could be restored: not every
         object store counts these.
@@ -108,10 +111,17 @@ class Buckets:
         if await self._has_versions(bucket):
             raise ServiceError("BucketNotEmpty", "The bucket you tried to delete is not empty")
         left = await self._amendments.list(received.parsed.target)
+        uploads: set[str] = set()
+        with suppress(ServiceError):  # the sweep finds their records later
+            uploads = await list_upload_digests(self._store, bucket)
         response, answer = await self._store.read("DELETE", bucket)
         if response.status != _MISSING:  # the first attempt may have ended halfway
             require_success(response, answer)
-        await self._amendments.delete(left)
+        if not await self._is_missing(bucket):  # one wrong response must not cost the amendments of live objects
+            raise unavailable()
+        await self._amendments.delete((*left, mark_of(bucket)))
+        for digest in uploads:
+            await delete_upload_records(self._store, digest)
         await self._give_up(verdict.account, bucket)
         return Response(status=_NO_CONTENT)
 

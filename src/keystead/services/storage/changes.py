@@ -5,23 +5,27 @@ None of this ever touches the object in the object store, where it could undo wh
 """
 
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from typing import Final, TypeAlias
 
 from aiohttp.web import BaseRequest, Response
 from msgspec.structs import replace
 
 from keystead.core.objects import data_keys, layout
-from keystead.core.objects.amendments import Amendment, amendment_name
+from keystead.core.objects.amendments import Amendment
 from keystead.core.objects.data_keys import TAG
 from keystead.core.objects.descriptions import check_tags
 from keystead.core.objects.documents import parse_document
+from keystead.core.objects.locks import is_locked
 from keystead.core.objects.requests import ObjectName
+from keystead.core.ports import Clock
 from keystead.errors import ServiceError
 from keystead.services.storage.amendments import Amendments
 from keystead.services.storage.answers import encryption_headers, xml_answer
 from keystead.services.storage.bodies import Body
 from keystead.services.storage.customers import Customers, ReceivedRequest
 from keystead.services.storage.object_store import ObjectStore, require_success
+from keystead.services.storage.orphans import find_orphans
 from keystead.services.storage.stored_objects import (
     Found,
     Replaced,
@@ -32,26 +36,34 @@ from keystead.services.storage.stored_objects import (
 )
 
 Find: TypeAlias = Callable[[], Awaitable[Found]]
-_OK: Final = 200
 _NO_CONTENT: Final = 204
-_MISSING: Final = 404
 
 
 class Changes:
     """Serves requests that change objects without their content. Owned by one event loop."""
 
-    def __init__(self, store: ObjectStore, customers: Customers, stored: StoredObjects, amendments: Amendments) -> None:
+    def __init__(
+        self, store: ObjectStore, customers: Customers, stored: StoredObjects, amendments: Amendments, clock: Clock
+    ) -> None:
         self._store = store
         self._customers = customers
         self._stored = stored
         self._amendments = amendments
+        self._clock = clock
 
     async def rewrap(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
         """Encrypt the data key of an object again: for another key, or under the newest material of the same one."""
         target = received.parsed.target
 
         async def rewrapped(found: Found) -> Amendment:
-            return found.state.rewrapped((await self._customers.encrypted_again(received, found.data_keys)).stored)
+            new = (await self._customers.encrypted_again(received, found.data_keys)).stored
+            # The owner of the new key could make the version unreadable, which its lock is there to prevent.
+            if new.key_arn != found.data_key.key_arn and is_locked(found.response.headers, self._clock.now()):
+                raise ServiceError(
+                    "AccessDenied",
+                    "The key of this version cannot be changed while a retention period or a legal hold protects it.",
+                )
+            return found.state.rewrapped(new)
 
         if not await self._amendments.are_permitted():
             await self._customers.permit(received)
@@ -112,8 +124,6 @@ class Changes:
             amended = await change(found)
             if not await self._amendments.write(name, found.original.encode(), amended, found.revision):
                 raise Replaced
-            if not found.revision:
-                await self.clean_up(name, present=1)
             return amended
 
         return await until_undisturbed(attempt)
@@ -130,17 +140,8 @@ class Changes:
         require_success(response, answer)
         return parse_document(answer).findtext("{*}Status") or ""
 
-    async def clean_up(self, name: ObjectName, present: int = 0) -> None:
-        """Delete the amendments of former objects with this name, if there are more than ``present`` ones.
-
-        Of a bucket with versions, former objects may still be there. Its amendments go with the bucket.
-        """
-        listed = await self._amendments.list(name)
-        if len(listed) <= present:
-            return
-        response = await self._store.send("HEAD", place(name))
-        response.close()
-        if response.status not in (_OK, _MISSING) or await self._versioning(name.bucket):
-            return  # asked last: so nothing had a version when the object was looked for
-        kept = amendment_name(name, response.headers.get(data_keys.METADATA, ""))
-        await self._amendments.delete(tuple([one for one in listed if one != kept]))
+    async def clean_up(self, name: ObjectName) -> None:
+        """Delete the amendments of deleted or replaced objects with this key. The sweep makes up for failures."""
+        scope = ObjectName(name.bucket, name.key)
+        with suppress(ServiceError):
+            await self._amendments.delete(await find_orphans(self._store, scope, await self._amendments.list(scope)))

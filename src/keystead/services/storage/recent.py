@@ -1,10 +1,13 @@
 """Small objects of the service's own bucket that nearly every request needs, each read at most twice a second."""
 
 from collections import OrderedDict
+from collections.abc import Awaitable, Callable
+from http import HTTPStatus
 from typing import Final
 
+from keystead.core.objects.documents import parse_document
 from keystead.core.ports import Clock
-from keystead.services.storage.object_store import ObjectStore
+from keystead.services.storage.object_store import ObjectStore, quoted, require_success
 
 FRESH: Final = 0.5
 """Seconds for which an object is used again, so that a change is effective everywhere within a second."""
@@ -21,16 +24,35 @@ class RecentObjects:
 
     async def read(self, name: str) -> bytes:
         """Return the content of an object, which may be half a second old; empty if there is none."""
+        return await self._fetch_cached(name, self._get_content)
+
+    async def has_objects(self, folder: str) -> bool:
+        """Whether there was an object under ``BUCKET/PREFIX/``, at most half a second ago."""
+        return bool(await self._fetch_cached(folder, self._get_first_key))
+
+    async def _fetch_cached(self, name: str, fetch: Callable[[str], Awaitable[bytes]]) -> bytes:
         found = self._cached.get(name)
         if found is not None and self._clock.monotonic() - found[0] < FRESH:
             return found[1]
         asked = self._clock.monotonic()
-        content, _ = await self._store.get(name)
+        content = await fetch(name)
         self._cached[name] = (asked, content)
         self._cached.move_to_end(name)
         if len(self._cached) > _CACHED:
             self._cached.popitem(last=False)
         return content
+
+    async def _get_content(self, name: str) -> bytes:
+        content, _ = await self._store.get(name)
+        return content
+
+    async def _get_first_key(self, folder: str) -> bytes:
+        bucket, _, prefix = folder.partition("/")
+        response, body = await self._store.read("GET", bucket, f"list-type=2&max-keys=1&prefix={quoted(prefix)}")
+        if response.status == HTTPStatus.NOT_FOUND:
+            return b""
+        require_success(response, body)
+        return parse_document(body).findtext("{*}Contents/{*}Key", "").encode()
 
     def forget(self, name: str) -> None:
         """Read an object anew the next time."""

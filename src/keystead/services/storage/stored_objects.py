@@ -26,7 +26,7 @@ from keystead.core.ports import Randomness
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.primitives.secret import Secret
 from keystead.services.storage import streams
-from keystead.services.storage.amendments import Amendments
+from keystead.services.storage.amendments import Amendments, DamagedAmendment
 from keystead.services.storage.answers import damaged, object_headers
 from keystead.services.storage.customers import Customers, ReceivedRequest
 from keystead.services.storage.object_store import (
@@ -94,7 +94,7 @@ class Found(msgspec.Struct, frozen=True, gc=False):
             try:
                 streams.verify_description(self.description, sealed, key.view)
             except SealError:
-                raise damaged() from None
+                raise (damaged() if self.state.description is None else DamagedAmendment()) from None
 
     @property
     def etag(self) -> str:

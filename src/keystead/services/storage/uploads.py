@@ -9,6 +9,7 @@ import re
 from collections import OrderedDict
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Mapping
 from functools import partial
+from http import HTTPStatus
 from itertools import pairwise
 from typing import Final
 
@@ -39,11 +40,11 @@ from keystead.services.storage.checksums import CHECKSUM, PartChecksums, given_c
 from keystead.services.storage.customers import Customers, ReceivedRequest
 from keystead.services.storage.object_store import ObjectStore, quoted, require_success
 from keystead.services.storage.objects import LARGEST_UPLOAD, selected
-from keystead.services.storage.part_records import PartRecords, gathered
+from keystead.services.storage.part_records import PartRecords
 from keystead.services.storage.records import COMPLETED
-from keystead.services.storage.stored_listings import pages
 from keystead.services.storage.stored_objects import StoredObjects, place, until_undisturbed
 from keystead.services.storage.transfers import Transfers
+from keystead.services.storage.upload_records import UPLOADS_PREFIX, delete_upload_records, hash_upload
 
 _CACHED: Final = 1_024
 _CHECKSUMS: Final = "-checksums"
@@ -245,8 +246,11 @@ class Uploads:
         upload = _upload_of(received)
         state, _ = await self._store.get(_state(received.parsed.target, upload))
         query = f"uploadId={quoted(upload)}"
-        require_success(*await self._store.read("DELETE", place(received.parsed.target), query))
-        await self._forget(received.parsed.target, upload)
+        response, answer = await self._store.read("DELETE", place(received.parsed.target), query)
+        # A lifecycle rule, or an earlier attempt, may have ended the upload in the object store and left our records.
+        if response.status in (_NO_CONTENT, HTTPStatus.OK, HTTPStatus.NOT_FOUND):
+            await self._forget(received.parsed.target, upload)
+        require_success(response, answer)
         if not state:
             raise _no_upload()
         return Response(status=_NO_CONTENT)
@@ -306,30 +310,18 @@ class Uploads:
 
     async def _forget(self, target: ObjectName, upload: str) -> None:
         """Delete what the service kept of an upload."""
-        name = _state(target, upload)
-        self._originals.pop(name, None)
-        prefix = name.partition("/")[2]
-        kept = [
-            partial(self._store.read, "DELETE", f"{SYSTEM_BUCKET}/{entry.text}")
-            async for page in pages(self._store, SYSTEM_BUCKET, f"list-type=2&prefix={quoted(prefix)}")
-            for entry in page.iterfind("{*}Contents/{*}Key")
-        ]
-        await gathered(kept)
+        self._originals.pop(_state(target, upload), None)
+        await delete_upload_records(self._store, hash_upload(place(target), upload))
 
 
 def _state(target: ObjectName, upload: str) -> str:
     """Return the name of an object with the data key of an upload."""
-    return f"{SYSTEM_BUCKET}/uploads/{_digest(target, upload)}"
+    return f"{SYSTEM_BUCKET}/{UPLOADS_PREFIX}{hash_upload(place(target), upload)}"
 
 
 def _completed(target: ObjectName, upload: str) -> str:
     """Return the name of an object with the ETag of a completed upload, which the object store deletes after a day."""
-    return f"{SYSTEM_BUCKET}/{COMPLETED}{_digest(target, upload)}"
-
-
-def _digest(target: ObjectName, upload: str) -> str:
-    """Return what names an upload of this object. Who knows only its id cannot reach it by another bucket."""
-    return sha256(f"{place(target)}?{upload}".encode()).hex()
+    return f"{SYSTEM_BUCKET}/{COMPLETED}{hash_upload(place(target), upload)}"
 
 
 def _completion(http: BaseRequest, target: ObjectName, etag: str, headers: Mapping[str, str]) -> Response:

@@ -73,7 +73,7 @@ class NoAmendments:
         return ()
 
     async def delete(self, places):
-        assert not places
+        assert places == ("keystead-system/amended/bucket",)
 
 
 class Sent:
@@ -131,7 +131,7 @@ def test_repeating_a_request_deletes_the_record_too():
     """The name would otherwise stay taken, by a bucket that is no more."""
     records = Records()
     records.names.append("bucket")
-    gone = Store(versions=(404, b""), DELETE=(404, b""))
+    gone = Store(versions=(404, b""), DELETE=(404, b""), HEAD=(404, b""))
     serve(Buckets(gone, Permission(), records, NoAmendments()).delete, "DELETE", "/bucket")
     assert not records.names
 

@@ -166,7 +166,7 @@ def test_nothing_is_left_of_a_deleted_object():
         for name in ("old", "new", "new"):
             await one.call("PUT", f"/bucket/{name}", {}, CONTENT)
             await one.call("PUT", f"/bucket/{name}?tagging", {}, write_tagging({"a": name}))
-        assert len([name for name in one.store.entries if "/amendments/" in name]) == 2
+        assert len([name for name in one.store.entries if "/amendments/" in name]) == 3
         await one.call("DELETE", "/bucket/old")
         assert await one.read("/bucket/new") == (CONTENT, one.first, {"a": "new"})
         await one.call("DELETE", "/bucket/new")

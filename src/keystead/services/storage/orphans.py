@@ -1,0 +1,102 @@
+"""Decides which amendments belong to no stored object any more.
+
+An amendment may hold the only usable data key of its object, so no single response of the object store is enough to
+delete it. It is an orphan only if several complete listings agree, and every listed object that could own it has shown
+other metadata. Any error or doubt keeps it.
+
+Callers list the amendments first. An amendment is written after its object is stored, and no later object has the same
+metadata, so an owner that is missing afterwards is gone for good.
+"""
+
+import re
+from collections import defaultdict
+from collections.abc import AsyncGenerator, Collection
+from contextlib import aclosing
+from http import HTTPStatus
+from typing import Final
+
+from keystead.core.objects.amendments import amendment_name, amendments_of
+from keystead.core.objects.data_keys import METADATA
+from keystead.core.objects.documents import name_of
+from keystead.core.objects.names import key_of, stored_name
+from keystead.core.objects.requests import ObjectName
+from keystead.errors import FormatError, ServiceError
+from keystead.services.storage.object_store import ObjectStore, StoreError
+from keystead.services.storage.stored_listings import OBJECTS, VERSIONS, ListingKind, StoredListing
+from keystead.services.storage.stored_objects import place, version_query
+
+_LISTINGS: Final = (VERSIONS, OBJECTS, VERSIONS)
+"""Two kinds, because stores implement them separately. Versions twice, because only that kind shows noncurrent ones."""
+_UNRELIABLE_NAME: Final = re.compile("[\x00-\x1f\ufffd-\uffff]")
+"""SeaweedFS cannot write these characters into a listing of versions, and may skip the entries that follow."""
+_MAX_VERSIONS_PER_REQUEST: Final = 32
+"""Versions of one key that are inspected while a client waits. Beyond that, the sweep decides."""
+
+
+class _Inconclusive(Exception):
+    """The object store's responses do not prove anything."""
+
+
+async def find_orphans(store: ObjectStore, scope: ObjectName, amendments: Collection[str]) -> set[str]:
+    """Return those of the amendments whose objects are provably gone.
+
+    ``scope`` is the key that all of them belong to, or their bucket if it has no key.
+    """
+    candidates = set(amendments)
+    try:
+        for kind in _LISTINGS:
+            if candidates:
+                candidates -= await _find_owned(store, scope, kind, candidates)
+    except (_Inconclusive, ServiceError, FormatError):
+        return set()
+    return candidates
+
+
+async def _find_owned(store: ObjectStore, scope: ObjectName, kind: ListingKind, amendments: set[str]) -> set[str]:
+    """Return the amendments that an object in one listing owns, or might own."""
+    by_key_prefix: defaultdict[str, set[str]] = defaultdict(set)
+    for name in amendments:
+        by_key_prefix[name[: name.rfind("-") + 1]].add(name)
+    owned: set[str] = set()
+    inspected = 0
+    try:
+        async with aclosing(_list_objects(store, scope, kind)) as objects:
+            async for listed in objects:
+                undecided = by_key_prefix.get(amendments_of(listed), set()) - owned
+                if undecided:
+                    inspected += 1
+                    if scope.key and inspected > _MAX_VERSIONS_PER_REQUEST:
+                        raise _Inconclusive
+                    owned |= await _select_owned(store, listed, undecided)
+                if len(owned) == len(amendments):
+                    break
+    except StoreError as error:
+        if error.status == HTTPStatus.NOT_IMPLEMENTED and kind is VERSIONS:  # a store without versions
+            return await _find_owned(store, scope, OBJECTS, amendments)
+        raise
+    return owned
+
+
+async def _select_owned(store: ObjectStore, listed: ObjectName, amendments: set[str]) -> set[str]:
+    """Return the amendment of a listed object; all of its key's if the store does not say which one that is."""
+    response = await store.send("HEAD", place(listed), version_query(listed))
+    response.close()
+    metadata = response.headers.get(METADATA)
+    if response.status != HTTPStatus.OK or not metadata:
+        return amendments
+    return amendments & {amendment_name(listed, metadata)}
+
+
+async def _list_objects(store: ObjectStore, scope: ObjectName, kind: ListingKind) -> AsyncGenerator[ObjectName, None]:
+    """Yield the objects or versions of a key or a bucket, without delete markers."""
+    listing, prefix = StoredListing(store, scope.bucket, kind), stored_name(scope.key)
+    name = version = ""
+    while listing.has_more:
+        async for name, entry in listing.page(prefix, name, version):  # noqa: B020 - the next page follows this name
+            if _UNRELIABLE_NAME.search(name):
+                raise _Inconclusive
+            if prefix and name > prefix:
+                return
+            version = entry.findtext("{*}VersionId", "")
+            if name_of(entry) != "DeleteMarker":
+                yield ObjectName(scope.bucket, key_of(name), version)

@@ -1,0 +1,115 @@
+"""Deletes, once a day, the amendments and upload records whose objects and uploads are gone.
+
+Requests clean up what they delete themselves. The sweep is for the rest: objects that were overwritten, whatever the
+object store removed by a lifecycle rule, and what a killed process left. Any number of services may sweep at once.
+"""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable
+from datetime import datetime
+from http import HTTPStatus
+from typing import Final
+
+from keystead.core.objects.amendments import AMENDMENTS_PREFIX
+from keystead.core.objects.requests import SYSTEM_BUCKET, ObjectName
+from keystead.core.ports import Clock
+from keystead.errors import ServiceError
+from keystead.services.storage.object_store import ObjectStore, StoreError, quoted
+from keystead.services.storage.orphans import find_orphans
+from keystead.services.storage.records import RECORDS
+from keystead.services.storage.stored_listings import pages
+from keystead.services.storage.upload_records import UPLOADS_PREFIX, list_upload_digests
+
+FIRST_DELAY_SECONDS: Final = 3_600
+INTERVAL_SECONDS: Final = 86_400
+MIN_AGE_MS: Final = 86_400_000
+"""Younger records stay: their request may still run, or an operator may be restoring their objects from a copy."""
+MAX_RECORDS_PER_SWEEP: Final = 100_000
+"""Of each kind. It bounds memory and load; the next sweep continues after the last one."""
+
+
+class Sweeper:
+    """Sweeps the system bucket. Owned by one event loop."""
+
+    def __init__(self, store: ObjectStore, clock: Clock) -> None:
+        self._store = store
+        self._clock = clock
+        self._start_after: dict[str, str] = {}
+        """By prefix, the key at which the last sweep reached its limit."""
+
+    async def run(self, report: Callable[[str], object]) -> None:
+        """Sweep until cancelled."""
+        await asyncio.sleep(FIRST_DELAY_SECONDS)
+        while True:
+            for sweep in (self.sweep_amendments, self.sweep_uploads):
+                try:
+                    await sweep()
+                except ServiceError as error:
+                    if error.code != "NoSuchBucket":  # nobody has used the service yet
+                        report(str(error))
+            await asyncio.sleep(INTERVAL_SECONDS)
+
+    async def sweep_amendments(self) -> None:
+        """Delete amendments whose objects are provably gone; raises ServiceError."""
+        by_bucket: defaultdict[str, list[str]] = defaultdict(list)
+        for key in await self._list_old_records(AMENDMENTS_PREFIX):
+            by_bucket[key.split("/")[1]].append(f"{SYSTEM_BUCKET}/{key}")
+        for bucket, amendments in by_bucket.items():
+            is_gone = await self._is_bucket_gone(bucket)
+            for name in amendments if is_gone else await find_orphans(self._store, ObjectName(bucket, ""), amendments):
+                await self._store.read("DELETE", name)
+
+    async def sweep_uploads(self) -> None:
+        """Delete the records of uploads that two listings of all buckets do not have; raises ServiceError."""
+        keys = await self._list_old_records(UPLOADS_PREFIX)
+        for _ in range(2):
+            if keys:
+                unfinished = await self._list_unfinished_uploads()
+                keys = [key for key in keys if key.removeprefix(UPLOADS_PREFIX).partition("-")[0] not in unfinished]
+        for key in keys:
+            await self._store.read("DELETE", f"{SYSTEM_BUCKET}/{key}")
+
+    async def _is_bucket_gone(self, bucket: str) -> bool:
+        """Whether both the bucket and its record are missing, and the store refuses to list it for that reason."""
+        for method, name in (("HEAD", bucket), ("HEAD", f"{SYSTEM_BUCKET}/{RECORDS}{bucket}"), ("GET", bucket)):
+            response, _ = await self._store.read(method, name)
+            if response.status != HTTPStatus.NOT_FOUND:
+                return False
+        return True
+
+    async def _list_unfinished_uploads(self) -> set[str]:
+        digests: set[str] = set()
+        async for page in pages(self._store, SYSTEM_BUCKET, f"list-type=2&prefix={quoted(RECORDS)}"):
+            for entry in page.iterfind("{*}Contents"):
+                try:
+                    digests |= await list_upload_digests(
+                        self._store, entry.findtext("{*}Key", "").removeprefix(RECORDS)
+                    )
+                except StoreError as error:
+                    if error.status != HTTPStatus.NOT_FOUND:  # a bucket that is being created or deleted
+                        raise
+        return digests
+
+    async def _list_old_records(self, prefix: str) -> list[str]:
+        """Return the next keys under a prefix of the system bucket that are old enough."""
+        start_after, newest = self._start_after.pop(prefix, ""), self._clock.now() - MIN_AGE_MS
+        query = f"list-type=2&prefix={quoted(prefix)}" + (f"&start-after={quoted(start_after)}" if start_after else "")
+        keys: list[str] = []
+        async for page in pages(self._store, SYSTEM_BUCKET, query):
+            keys += [
+                entry.findtext("{*}Key", "")
+                for entry in page.iterfind("{*}Contents")
+                if _is_before(entry.findtext("{*}LastModified", ""), newest)
+            ]
+            if len(keys) >= MAX_RECORDS_PER_SWEEP:
+                self._start_after[prefix] = keys[-1]
+                break
+        return keys
+
+
+def _is_before(timestamp: str, limit_ms: int) -> bool:
+    try:
+        return datetime.fromisoformat(timestamp).timestamp() * 1000 < limit_ms
+    except ValueError:
+        return False

@@ -1,0 +1,42 @@
+"""Names and deletes what the service keeps of a multipart upload: its data key, short parts and checksums."""
+
+from functools import partial
+from typing import Final
+
+from keystead.core.objects.requests import SYSTEM_BUCKET
+from keystead.primitives.digest import sha256
+from keystead.services.storage.object_store import ObjectStore, quoted, unavailable
+from keystead.services.storage.part_records import gathered
+from keystead.services.storage.stored_listings import UPLOADS, StoredListing, pages
+
+UPLOADS_PREFIX: Final = "uploads/"
+"""In the system bucket. The digest of the upload follows, and for records of parts a hyphen and more."""
+
+
+def hash_upload(stored_path: str, upload_id: str) -> str:
+    """Return the digest that names the records of an upload to ``BUCKET/STORED_NAME``.
+
+    It covers the object, so that someone who knows only the id cannot reach the upload through another bucket.
+    """
+    return sha256(f"{stored_path}?{upload_id}".encode()).hex()
+
+
+async def list_upload_digests(store: ObjectStore, bucket: str) -> set[str]:
+    """Return the digests of all unfinished uploads in a bucket; raises ServiceError."""
+    listing = StoredListing(store, bucket, UPLOADS)
+    digests = {
+        hash_upload(f"{bucket}/{name}", entry.findtext("{*}UploadId", "")) async for name, entry in listing.uploads("")
+    }
+    if listing.names.should_pause:  # some names with control characters may not have been resolved
+        raise unavailable()
+    return digests
+
+
+async def delete_upload_records(store: ObjectStore, digest: str) -> None:
+    """Delete all records of one upload; raises ServiceError."""
+    deletions = [
+        partial(store.read, "DELETE", f"{SYSTEM_BUCKET}/{entry.text}")
+        async for page in pages(store, SYSTEM_BUCKET, f"list-type=2&prefix={quoted(UPLOADS_PREFIX + digest)}")
+        for entry in page.iterfind("{*}Contents/{*}Key")
+    ]
+    await gathered(deletions)

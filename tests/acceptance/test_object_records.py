@@ -1,0 +1,65 @@
+"""Amendments and upload records in the embedded object store: when they may change, and when they are deleted."""
+
+import json
+import tomllib
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from tests.acceptance.object_cleanup import (
+    Backend,
+    check_amendments_follow_their_versions,
+    check_uploads_leave_nothing,
+    put_amended,
+)
+from tests.acceptance.service import Service, keystead
+
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
+
+
+@pytest.fixture
+def backend(storage: Service) -> Backend:
+    """Return direct access to the embedded object store."""
+    configuration = tomllib.loads((storage.data / "run" / "storage.toml").read_text())
+    return Backend(configuration["object_store"], storage.data / configuration["object_store_credentials"])
+
+
+def test_amendments_follow_their_versions(storage: Service, backend: Backend) -> None:
+    check_amendments_follow_their_versions(storage.s3(), backend)
+
+
+def test_uploads_leave_nothing(storage: Service, backend: Backend) -> None:
+    check_uploads_leave_nothing(storage.s3(), backend)
+
+
+def test_amendments_count_without_the_mark_of_their_bucket(storage: Service, backend: Backend) -> None:
+    """Object and amendment are copied to a bucket that never had a mark, so no cache has to expire."""
+    client = storage.s3()
+    for bucket in ("mark-kept", "mark-lost"):
+        client.create_bucket(Bucket=bucket)
+    put_amended(client, "mark-kept", "key")
+    (record,) = backend.list_records("amendments/mark-kept/")
+    backend.client.copy_object(Bucket="mark-lost", Key="key", CopySource="mark-kept/key")
+    backend.client.copy_object(
+        Bucket="keystead-system", Key=record.replace("mark-kept", "mark-lost"), CopySource=f"keystead-system/{record}"
+    )
+    assert client.get_object_tagging(Bucket="mark-lost", Key="key")["TagSet"]
+
+
+def test_locked_versions_keep_their_key(storage: Service, monkeypatch: pytest.MonkeyPatch) -> None:
+    client, until = storage.s3(), datetime.now(UTC) + timedelta(days=1)
+    client.create_bucket(Bucket="vault", ObjectLockEnabledForBucket=True)
+    client.put_object(Bucket="vault", Key="free", Body=b"x")
+    client.put_object(Bucket="vault", Key="held", Body=b"x")
+    client.put_object_legal_hold(Bucket="vault", Key="held", LegalHold={"Status": "ON"})
+    client.put_object(
+        Bucket="vault", Key="kept", Body=b"x", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=until
+    )
+    new = storage.client().create_key()["KeyMetadata"]["Arn"]
+    for name, value in storage.environment.items():
+        monkeypatch.setenv(name, value)
+    result = keystead("objects", "rewrap", "vault", "--key-id", new, "--json")
+    assert json.loads(result.stdout) == {"bucket": "vault", "done": 1, "failed": 2}
+    assert "a retention period or a legal hold" in result.stderr
+    keys = {key: client.head_object(Bucket="vault", Key=key)["SSEKMSKeyId"] for key in ("free", "held", "kept")}
+    assert [key for key, arn in keys.items() if arn == new] == ["free"]
