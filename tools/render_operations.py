@@ -7,6 +7,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
+from keystead.core.identities import request_quotas as identity_quotas
+from keystead.core.identities.operations.paging import MAX_PAGE_BYTES
 from keystead.core.keys.states import STATES
 from keystead.core.operations.access.aliases import MAX_ALIASES
 from keystead.core.operations.access.grants import MAX_GRANTS_SIZE
@@ -141,6 +143,27 @@ If no module has an RSA key ready, the request waits for up to 20 seconds. Up to
 the same time. Further requests, and those that waited too long, fail with `ThrottlingException`.
 
 """
+IDENTITY_QUOTAS_INTRODUCTION: Final = f"""
+## AWS STS and AWS IAM
+
+Each process of an authentication service counts these quotas for itself, over all regions. Further requests fail with
+`Throttling`, which AWS SDKs retry. Change them with `--request-quota`, or with `request_quotas` in the configuration of
+the authentication service.
+
+- The root user of an account counts apart from its users and roles, so that it can revoke one that uses up a quota.
+  `keystead principal` has no quotas.
+- A response counts as one more request for each {identity_quotas.RESPONSE_BYTES_PER_REQUEST:,} bytes. A page of users,
+  roles or policies ends once it has {MAX_PAGE_BYTES // 1024} KiB, whatever `MaxItems` says.
+- AssumeRoleWithWebIdentity counts for the role's account, and only if the role admits the token.
+
+"""
+IDENTITY_QUOTAS: Final = {
+    identity_quotas.STS_REQUESTS: "requests to AWS STS, for each account",
+    identity_quotas.IAM_READS: "requests to AWS IAM that only read, for each account",
+    identity_quotas.IAM_CHANGES: "other requests to AWS IAM, for each account",
+    identity_quotas.RECORDED_REFUSALS: "denied requests and failed changes, for each user or role. Further ones fail "
+    "with `Throttling` instead, and are not in the audit trail",
+}
 RESOURCES_INTRODUCTION: Final = """# Resource quotas
 
 Generated from the constants of `keystead.core` by `tools/render_operations.py`.
@@ -171,7 +194,7 @@ def pages() -> dict[str, str]:
     return {
         "key-states.md": STATES_INTRODUCTION + _states(),
         "operations.md": OPERATIONS_INTRODUCTION.format(deadline=DEADLINE) + _operations(),
-        "request-quotas.md": QUOTAS_INTRODUCTION + _quotas(),
+        "request-quotas.md": QUOTAS_INTRODUCTION + _quotas() + IDENTITY_QUOTAS_INTRODUCTION + _render_identity_quotas(),
         "resource-quotas.md": RESOURCES_INTRODUCTION + _table(("Resource", "Quota"), RESOURCES),
     }
 
@@ -212,6 +235,14 @@ def _quotas() -> str:
         ("Quota", "Requests a second", "Operations"),
         ((f"`{name}`", f"{rate:,g}", ", ".join(counting[name])) for name, rate in built),
     )
+
+
+def _render_identity_quotas() -> str:
+    rows = (
+        (f"`{name}`", f"{rate:,g}", f"{rate * identity_quotas.BURST_SECONDS[name]:,g}", IDENTITY_QUOTAS[name])
+        for name, rate in identity_quotas.DEFAULT_RATES.items()
+    )
+    return _table(("Quota", "Requests a second", "At once", "Counts"), rows)
 
 
 def _permissions(row: Operation) -> Iterator[str]:

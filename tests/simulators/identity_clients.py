@@ -36,8 +36,8 @@ _SESSION = botocore.session.get_session()
 class IdentityClients:
     """An authentication service with a root user, and clients of it."""
 
-    def __init__(self) -> None:
-        """Start with an empty disk."""
+    def __init__(self, **options: Any) -> None:
+        """Start with an empty disk; ``options`` are further ones of ``IdentityRequests``."""
         dice = SeededRandomness(5, "identity clients")
         self.disk = MemoryDisk(dice)
         self.credentials = SealedCredentials(self.disk, dice)
@@ -56,6 +56,7 @@ class IdentityClients:
             memory_trail(self.log),
             dice,
             lambda _, kind: self.reported.append(kind),
+            **options,
         )
 
     def client(self, service: str, key: tuple[str, ...] = (), *, check: bool = True) -> Any:

@@ -1,15 +1,26 @@
-"""Finds what no request can match in the policies of principals: misspelled actions and condition keys.
+"""Finds what no request can match in the policies of principals: misspelled names, and Deny statements without effect.
 
 Such policies are valid, because they may be about other services. So operators are told, and nothing is refused.
 """
 
+from collections.abc import Iterator
 from typing import Final
 
+from msgspec.structs import replace
+
+from keystead.core.identities import trust
 from keystead.core.identities.operations.table import OPERATIONS as IDENTITY_OPERATIONS
-from keystead.core.objects.conditions import keys_in, unknown_keys
+from keystead.core.objects.access import ALL_BUCKETS
+from keystead.core.objects.conditions import SOURCES, ValueSource, keys_in, unknown_keys
+from keystead.core.objects.policy_mistakes import find_impossible_arns, find_inapplicable_actions
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.policy.budget import Budget
-from keystead.core.policy.document import PolicyDocument
+from keystead.core.policy.compiled import covers_action
+from keystead.core.policy.condition_keys import ignoring_case
+from keystead.core.policy.conditions import Condition
+from keystead.core.policy.document import Effect, PolicyDocument, PolicyKind, Statement
+from keystead.core.policy.evaluation import IDENTITY_ONLY
+from keystead.core.policy.operators import OPERATORS, resource
 from keystead.core.policy.patterns import matcher, pattern
 
 _OWN: Final = ("iam:", "keystead:", "kms:", "sts:")
@@ -47,6 +58,9 @@ CONDITION_KEYS: Final = frozenset(
 """The condition keys with these prefixes that requests have, in lower case. Behind a colon or a slash comes a name."""
 
 _NAMED: Final = tuple(key for key in CONDITION_KEYS if key.endswith((":", "/")))
+_PRESENT_KEYS: Final = trust.CONDITION_KEYS | {key for key, source in SOURCES.items() if source != ValueSource.NOBODY}
+"""Includes each global condition key, with the prefix ``aws:``, that some request has."""
+_WITHOUT_RESOURCE: Final = frozenset(action.lower() for action in IDENTITY_ONLY - {"kms:ListRetirableGrants"})
 
 
 def unmatched(document: PolicyDocument) -> tuple[str, ...]:
@@ -61,7 +75,75 @@ def unmatched(document: PolicyDocument) -> tuple[str, ...]:
             f"no request for an object has the condition key {key}: statements with it deny, and allow nothing"
             for key in unknown_keys(document)
         ),
+        *(f"no resource has the ARN {arn}: remove its region or account" for arn in find_impossible_arns(document)),
+        *(problem for statement in document.statements for problem in _describe_void_denies(statement)),
     )
+
+
+def describe_changed_meanings(document: PolicyDocument) -> Iterator[str]:
+    """Yield a sentence for each statement that versions before 0.4 evaluated differently."""
+    for number, statement in enumerate(document.statements, 1):
+        name = f"{statement.effect.value} statement {statement.sid or number}"
+        if document.kind is PolicyKind.TRUST:
+            yield from _describe_trust_changes(replace(document, statements=(statement,)), name)
+        elif _names_all_buckets(statement) and covers_action(statement, "s3:ListAllMyBuckets", Budget()):
+            applies = "no longer applies" if statement.resources and statement.resources.negated else "now applies"
+            yield f"changed in 0.4: {name} {applies} to s3:ListAllMyBuckets, whose resource is {ALL_BUCKETS}"
+
+
+def _describe_trust_changes(document: PolicyDocument, name: str) -> Iterator[str]:
+    """Yield what has changed for the only statement of a trust policy."""
+    (statement,) = document.statements
+    for provider in trust.providers_in(statement):
+        claims = [
+            key.removeprefix(f"{provider.lower()}:") for key in keys_in(document) if key.startswith(provider.lower())
+        ]
+        for claim in claims:
+            if "." in claim or "/" in claim:
+                yield f"changed in 0.4: {name} of the trust policy now finds {claim} among nested claims too"
+    listed = statement.principals.names if statement.principals else ()
+    if statement.effect is Effect.DENY and any(text.startswith("Federated ") and ":" not in text for text in listed):
+        yield f"changed in 0.4: {name} of the trust policy now applies to the provider that it names by domain name"
+
+
+def _names_all_buckets(statement: Statement) -> bool:
+    """Whether the resources match the ARN of all buckets, although none of them is ``*``."""
+    texts = statement.resources.texts if statement.resources else ()
+    return "*" not in texts and any(resource(text, variables=False)(ALL_BUCKETS, {}, Budget()) for text in texts)
+
+
+def _describe_void_denies(statement: Statement) -> Iterator[str]:
+    if statement.effect is not Effect.DENY:
+        return
+    for action in (*find_inapplicable_actions(statement), *_find_inapplicable_kms_actions(statement)):
+        yield f"a Deny of {action} has no effect: that action applies to none of the statement's resources"
+    for condition in filter(_needs_missing_key, statement.conditions):
+        yield f"a Deny has no effect: no request has the condition key {condition.key}"
+
+
+def _find_inapplicable_kms_actions(statement: Statement) -> Iterator[str]:
+    """Yield actions that need the resource ``*`` and lack it, and actions on keys whose resources are all aliases."""
+    actions, resources = statement.actions, statement.resources
+    if actions is None or resources is None or actions.negated or resources.negated or "*" in resources.texts:
+        return
+    are_aliases = all(text.split(":", 5)[5].startswith("alias/") for text in resources.texts)
+    for text in actions.texts:
+        is_on_key = text in ACTIONS and text.startswith(("kms:", "keystead:")) and not text.endswith("Alias")
+        if text.lower() in _WITHOUT_RESOURCE or (are_aliases and is_on_key):
+            yield text
+
+
+def _needs_missing_key(condition: Condition) -> bool:
+    """Whether the condition holds only for requests with a global condition key that no request has."""
+    key = ignoring_case(condition.key)
+    name, slash, _ = key.partition("/")
+    if not key.startswith("aws:") or name + slash in _PRESENT_KEYS or condition.if_exists:
+        return False
+    if condition.operator == "Null":
+        return all(value.lower() == "false" for value in condition.values)
+    if condition.qualifier:
+        return condition.qualifier == "ForAnyValue"
+    return not OPERATORS[condition.operator].negated
 
 
 def _is_action(text: str) -> bool:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from keystead.bootstrap import configured, several
+from keystead.bootstrap import configured, identity_usage, several
 from keystead.bootstrap.archived import offered
 from keystead.bootstrap.identity_trail import archived_trail, opened_trail
 from keystead.bootstrap.issuer_keys import follow_issuers
@@ -16,6 +16,7 @@ from keystead.bootstrap.serving import Log, run, until_stopped
 from keystead.bootstrap.watched import watched
 from keystead.core import metrics
 from keystead.core.audit.identity_events import act_of_host
+from keystead.core.identities.last_used import LastUseTracker
 from keystead.core.ports import Network
 from keystead.core.protocols.monitoring import Report
 from keystead.core.request_ids import RequestIds
@@ -83,6 +84,7 @@ async def _serve(
     if configuration.register:
         await joining.obtain_register(disk, others, first, partial(log.rarely, "warning"))
     credentials = SealedCredentials(disk, randomness)
+    last_uses = LastUseTracker()
     authenticator = Authenticator(credentials, frozenset(domains), randomness)
     vouching = SessionVouching(sessions)
     storage = StorageAuthorizer(
@@ -92,6 +94,7 @@ async def _serve(
         [region.region for region in configuration.regions],
         randomness,
         configuration.longest_presigned_url,
+        last_uses,
     )
 
     def change(witness: Witness) -> AbstractContextManager[SealedCredentials]:
@@ -105,8 +108,11 @@ async def _serve(
         change,
         trail,
         randomness,
-        log.request_failed,
+        partial(identity_usage.log_failed_request, log),
+        limiter=identity_usage.build_limiter(configuration, clock),
+        last_uses=last_uses,
     )
+    stored_uses = identity_usage.build_last_use_store(configuration, last_uses, credentials, log)
     key_stores = [configured.trusted_key(Path(file), "key_stores").ed25519 for file in configuration.key_stores]
     handover = RegisterHandover(credentials, lambda: first.state, identity.operator, identity.key, key_stores)
 
@@ -144,6 +150,7 @@ async def _serve(
                 tasks.create_task(follow(domain, log.reporter("domain_directory_not_followed")))
                 for domain in domains.values()
             ),
+            tasks.create_task(stored_uses.run(configuration.register)),
             tasks.create_task(configured.follow_register(credentials, log.reporter("register_not_followed"))),
             tasks.create_task(
                 follow_issuers(
@@ -203,6 +210,7 @@ async def _serve(
         await listener.close()
         for task in running:
             task.cancel()
+    await stored_uses.synchronize_file()
 
 
 def _other_services(

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from keystead.core.identities.request_quotas import DEFAULT_RATES as IDENTITY_RATES
 from keystead.core.operations.quotas import SHARED
 from keystead.errors import UsageError
 
@@ -41,13 +42,19 @@ def shared_rate(chosen: Mapping[str, float], quota: str) -> float:
     return _rate(chosen, quota, SHARED[quota])
 
 
+def compute_identity_rates(chosen: Mapping[str, float]) -> dict[str, float]:
+    """Return the rates of the quotas of AWS STS and AWS IAM; raises as ``rates`` does."""
+    _require_valid(chosen)
+    return {name: _rate(chosen, name, default) for name, default in IDENTITY_RATES.items()}
+
+
 def _rate(chosen: Mapping[str, float], quota: str, default: float) -> float:
     return chosen.get(quota, chosen.get(ALL, default))
 
 
 def _require_valid(chosen: Mapping[str, float]) -> None:
     for name, rate in chosen.items():
-        if name != ALL and name not in _quotas():
+        if name != ALL and name not in IDENTITY_RATES and name not in _quotas():
             raise UsageError(f"there is no request quota {name}", _SEE)
         if not rate > 0:
             raise UsageError(

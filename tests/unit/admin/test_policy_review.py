@@ -64,3 +64,36 @@ def test_what_no_request_has_is_named() -> None:
     assert "kms:keyspecc" in problem
     (problem,) = problems(Resource="arn:aws:s3:::bucket/${s3:ExistingObjectTag/owner}/*")
     assert "s3:existingobjecttag/owner" in problem
+
+
+@pytest.mark.parametrize(
+    "elements",
+    [
+        {"Action": "s3:DeleteObject", "Resource": "arn:aws:s3:::ledger"},
+        {"Action": ["s3:DeleteBucket", "s3:DeleteObject"], "Resource": "arn:aws:s3:::ledger/*"},
+        {"Action": "s3:ListAllMyBuckets", "Resource": "arn:aws:s3:::ledger"},
+        {"Action": "s3:DeleteObject", "Resource": "arn:aws:s3:eu-west-1::ledger/*"},
+        {"Action": "iam:DeleteUser", "Resource": "arn:aws:iam:eu-west-1:111122223333:user/anna"},
+        {"Action": "kms:Decrypt", "Resource": "arn:aws:kms:*:*:alias/payroll"},
+        {"Action": "kms:CreateKey", "Resource": "arn:aws:kms:*:*:key/*"},
+        {"Condition": {"StringEquals": {"aws:FederatedProvider": "login.example.com"}}},
+        {"Condition": {"Bool": {"aws:SecureTransprot": "false"}}},
+    ],
+)
+def test_a_deny_without_effect_is_named(elements: dict[str, object]) -> None:
+    assert len(problems(**elements)) == 1
+
+
+@pytest.mark.parametrize(
+    "elements",
+    [
+        {"Action": "s3:*", "Resource": "arn:aws:s3:::ledger"},
+        {"Action": "s3:GetObject", "Resource": "arn:aws:s3:*:*:ledger/${aws:username}"},
+        {"Action": "s3:GetObject", "Resource": "arn:aws:s3:eu-west-1:111122223333:accesspoint/a/object/*"},
+        {"Action": "kms:DeleteAlias", "Resource": "arn:aws:kms:*:*:alias/payroll"},
+        {"Condition": {"StringNotEquals": {"aws:SourceVpce": "vpce-1"}}},
+        {"Condition": {"StringEquals": {"aws:ResourceTag/team": "red", "aws:Referer": "a"}}},
+    ],
+)
+def test_a_deny_with_effect_is_fine(elements: dict[str, object]) -> None:
+    assert problems(**elements) == ()

@@ -17,7 +17,7 @@ from keystead.core.policy.compiled import CompiledPolicy, compile_policy
 from keystead.core.policy.condition_keys import ignoring_case
 from keystead.core.policy.document import Effect, PolicyDocument, PolicyKind, Statement, parse
 from keystead.core.policy.malformed import malformed
-from keystead.core.policy.named_principals import principals_in, rename_in_policy
+from keystead.core.policy.named_principals import hide_foreign_ids, principals_in, rename_in_policy
 
 _POLICIES: Final = 1_024
 """Limit for compiled policies in the cache."""
@@ -50,8 +50,10 @@ A condition on any other key would deny nobody, or admit everybody, whom its aut
 """
 
 
-def trust_policy(text: str, names: PrincipalNames) -> str:
+def trust_policy(text: str, names: PrincipalNames, author: str | None = None) -> str:
     """Return a new trust policy as it is stored; an empty one admits nobody.
+
+    ``author`` is the account that writes it; None for an operator, who may know the principals of all accounts.
 
     Raises:
         ServiceError: MalformedPolicyDocumentException or LimitExceededException, as ``parse`` does, also for principals
@@ -66,6 +68,8 @@ def trust_policy(text: str, names: PrincipalNames) -> str:
             _require_subject(statement)
     named = principals_in(text)
     existing = names.existing(named)
+    if author is not None:
+        existing = hide_foreign_ids(text, existing, author)
     unknown = named.difference(existing, existing.values())
     if unknown:  # worded as AWS IAM does. Terraform knows it, and tries again for those who come later
         raise malformed(f'Invalid principal in policy: "AWS":"{min(unknown)}"')
@@ -94,6 +98,12 @@ def compiled_web_trust(stored: str) -> CompiledPolicy:
     document = parse(stored, PolicyKind.TRUST)
     statements = tuple([one for one in document.statements if one.effect is Effect.DENY or providers_in(one)])
     return compile_policy(replace(document, statements=statements))
+
+
+@lru_cache(_POLICIES)
+def list_condition_keys(stored: str) -> tuple[str, ...]:
+    """Return the condition keys that a stored trust policy depends on."""
+    return keys_in(parse(stored, PolicyKind.TRUST))
 
 
 def providers_in(statement: Statement) -> tuple[str, ...]:

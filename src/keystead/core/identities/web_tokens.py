@@ -4,7 +4,8 @@ The rules are those of RFC 8725. What a token says of itself chooses nothing but
 keys are, and not what else must be understood.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -25,6 +26,8 @@ _REQUESTS: Final = "https://aws.amazon.com/"
 """Begins the claims by which an issuer gives a session tags and a source identity at AWS."""
 _PARTS: Final = 3
 _LONGEST_SUBJECT: Final = 255
+_MAX_CLAIM_PATH_CHARACTERS: Final = 512
+"""No policy can have a longer condition key."""
 _INVALID: Final = "InvalidIdentityToken"
 
 
@@ -45,7 +48,16 @@ class WebIdentity(msgspec.Struct, frozen=True, kw_only=True):
     audience: str
     """The first of its audiences that the issuer's tokens are for here."""
     conditions: Mapping[str, Values]
-    """The condition keys that follow from its claims, such as ``token.actions.githubusercontent.com:sub``."""
+    """The condition keys that follow from its claims, such as ``token.actions.githubusercontent.com:sub``.
+
+    The names of nested claims are joined by dots, and dots also stand for slashes within names.
+    """
+
+    def select_conditions(self, keys: Iterable[str]) -> dict[str, Values]:
+        """Return the values of these condition keys, whichever separator they have between the names of claims."""
+        prefix = ignoring_case(f"{self.issuer.name}:")
+        own_keys = {key: prefix + key.removeprefix(prefix).replace("/", ".") for key in keys if key.startswith(prefix)}
+        return {key: self.conditions[own] for key, own in own_keys.items() if own in self.conditions}
 
 
 def read_token(token: str, issuers: Iterable[Issuer], now: int) -> WebIdentity:
@@ -143,13 +155,8 @@ def _moment(claims: Mapping[str, Any], name: str) -> int | None:
 
 
 def _conditions(issuer: Issuer, claims: Mapping[str, Any], subject: str, audiences: Iterable[str]) -> dict[str, Values]:
-    """Return the condition keys of all claims that are texts, numbers, truth values or lists of texts."""
-    others = [
-        (name, text)
-        for name, value in claims.items()
-        if ignoring_case(name) not in _OWN
-        for text in (_texts(value) if isinstance(value, str | list) else _written(value))
-    ]
+    """Return the condition keys of all claims."""
+    others = _flatten_claims({name: value for name, value in claims.items() if ignoring_case(name) not in _OWN})
     own = [("sub", subject), *(("aud", one) for one in audiences)]
     return values_by_key(ignoring_case(f"{issuer.name}:"), [*own, *others])
 
@@ -159,10 +166,19 @@ def _texts(value: object) -> tuple[str, ...]:
     return tuple([one for one in listed if isinstance(one, str)])
 
 
-def _written(value: object) -> tuple[str, ...]:
-    if isinstance(value, bool):
-        return ("true" if value else "false",)
-    return (str(value),) if isinstance(value, int) else ()
+def _flatten_claims(claims: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield the path and text of each string, number and boolean, at any depth. Arrays add nothing to a path."""
+    pending: deque[tuple[str, object]] = deque(claims.items())  # no recursion: the provider chooses the depth
+    while pending:
+        path, value = pending.popleft()
+        if len(path) > _MAX_CLAIM_PATH_CHARACTERS:
+            continue
+        if isinstance(value, dict):
+            pending += [(f"{path}.{name}", member) for name, member in value.items()]
+        elif isinstance(value, list):
+            pending += [(path, item) for item in value]
+        elif value is not None:
+            yield path.replace("/", "."), str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def _invalid(message: str) -> ServiceError:

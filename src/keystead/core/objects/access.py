@@ -15,6 +15,10 @@ from keystead.core.policy.compiled import CompiledPolicy
 from keystead.core.policy.condition_keys import Values
 from keystead.core.protocols.sigv4.any_request import PAYLOAD, SignatureClaims
 
+ALL_BUCKETS: Final = "arn:aws:s3:::*"
+"""The resource of ``s3:ListAllMyBuckets``, as in Amazon S3."""
+_OBJECT_LOCK_ACTIONS: Final = ("s3:PutBucketObjectLockConfiguration", "s3:PutBucketVersioning")
+"""CreateBucket needs these too if it turns on Object Lock, and with it versioning."""
 _ALSO: Final = {
     "x-amz-tagging": "s3:PutObjectTagging",
     "x-amz-object-lock-mode": "s3:PutObjectRetention",
@@ -42,7 +46,7 @@ class ObjectAccess(msgspec.Struct, frozen=True, gc=False):
     def resource(self) -> str:
         """The ARN in policies."""
         if not self.name.bucket:
-            return "*"
+            return ALL_BUCKETS
         return self.name.arn if self.name.key else f"arn:aws:s3:::{self.name.bucket}"
 
 
@@ -63,6 +67,8 @@ def accesses(
     needed += [
         ObjectAccess(also, name) for header, also in _ALSO.items() if header in request.headers for name in names
     ]
+    if request.headers.get("x-amz-bucket-object-lock-enabled", "false").lower() != "false":
+        needed += [ObjectAccess(action, target) for action in _OBJECT_LOCK_ACTIONS]
     if operation.name == "GetObjectAttributes":
         needed.append(ObjectAccess("s3:GetObjectVersion" if target.version else "s3:GetObject", target))
     if source is not None:

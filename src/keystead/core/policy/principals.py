@@ -84,8 +84,12 @@ def principal(
 
 
 def visitor(provider: str) -> Principal:
-    """Return whoever has a token of this identity provider: of no account, and named by the provider alone."""
-    return Principal(provider, AccountId(""), general=_present(_federated(provider)))
+    """Return the holder of a token of the identity provider with this ARN: of no account, named by the provider alone.
+
+    Policies may name a provider by its ARN or by its domain name.
+    """
+    names = _present(_federated(provider), _federated(provider.partition("/")[2]))
+    return Principal(provider, AccountId(""), general=names)
 
 
 def is_role(arn: str) -> bool:

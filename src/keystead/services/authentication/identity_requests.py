@@ -15,8 +15,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from keystead.core.audit.identity_events import Act
+from keystead.core.identities.last_used import LastUseTracker
 from keystead.core.identities.operations import table
 from keystead.core.identities.operations.operation import Asked, Caller, Done, IdentityOperation, Judge, TrailEvent
+from keystead.core.identities.request_quotas import RECORDED_REFUSALS, RequestBill, RequestLimiter
 from keystead.core.identities.room import require_room
 from keystead.core.identities.session import StsSession, attached_policies, caller_of, iso_time
 from keystead.core.identities.web_tokens import UnknownIssuerKey
@@ -60,6 +62,8 @@ _DENIED: Final = "AccessDenied"
 _POLICIES: Final = 1_024
 """Limit for compiled policies in the cache."""
 _NOTHING: Final[Mapping[str, Values]] = MappingProxyType({})
+_MAX_REFUSED_NAME_CHARACTERS: Final = 200
+"""The trail has only the beginning of a longer ARN in a refused request, which the caller chooses freely."""
 _TARGET: Final = "x-amz-target"
 _USER_AGENT: Final = -1
 """Place of this header in what ``headers_of`` reads."""
@@ -68,7 +72,7 @@ _USER_AGENT: Final = -1
 class IdentityRequests:
     """Answers requests. Owned by one event loop; changes of the register run on a thread, one after the other."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913, the last three have defaults
         self,
         credentials: SealedCredentials,
         signing_keys: SigningKeys,
@@ -78,12 +82,17 @@ class IdentityRequests:
         randomness: Randomness,
         report: Callable[[str, str], None],
         operations: Mapping[tuple[str, str], IdentityOperation] = table.OPERATIONS,
+        *,
+        limiter: RequestLimiter | None = None,
+        last_uses: LastUseTracker | None = None,
     ) -> None:
         """``change`` locks the register and returns the newest one; it is called on a thread.
 
         ``trail`` gets each change, each session and each refusal before it is answered.
 
         ``report`` is called with the id of a request that failed for an internal reason, and the kind of the error.
+
+        Without a ``limiter``, there are no request quotas.
         """
         self._credentials = credentials
         self._signing_keys = signing_keys
@@ -98,6 +107,8 @@ class IdentityRequests:
         self._report = report
         self._operations = operations
         self._throttle = EvaluationThrottle()
+        self._limiter = limiter or RequestLimiter({}, lambda: 0.0)
+        self._last_uses = last_uses or LastUseTracker()
         self.verdicts: Counter[str] = Counter()
         """Verdicts since the start: ``AUTHENTIC``, or the code of the error."""
         self.seek_key: Callable[[str], Awaitable[bool]] = _not_fetched
@@ -113,8 +124,10 @@ class IdentityRequests:
             form = decoding.decode(request.body)
             service = form.service
             _require_form_alone(request.signed)
-            done = await self._with_new_key(form, request.signed, request_id, now)
+            bill = RequestBill(self._limiter)
+            done = await self._with_new_key(form, request.signed, request_id, now, bill)
             body = rendering.render(service, form.action, self._content(done), text_id)
+            bill.charge_response(len(body))
             self.verdicts[AUTHENTIC] += 1
             return IdentityAnswer(request.number, _OK, request_id, body)
         except ServiceError as error:
@@ -132,11 +145,11 @@ class IdentityRequests:
         return IdentityAnswer(request.number, rendering.status_of(name), request_id, body)
 
     async def _with_new_key(
-        self, form: decoding.Form, signed: AuthenticationRequest, request_id: bytes, now: int
+        self, form: decoding.Form, signed: AuthenticationRequest, request_id: bytes, now: int, bill: RequestBill
     ) -> Done:
         """Run the operation, once more if an identity provider had a new key; raises ServiceError."""
         try:
-            return await self._done(form, signed, request_id, now)
+            return await self._done(form, signed, request_id, now, bill)
         except UnknownIssuerKey as error:
             try:
                 if not await self.seek_key(error.issuer):
@@ -147,9 +160,11 @@ class IdentityRequests:
                 ) from None
         with suppress(FormatError, SealError, OSError):  # whoever follows the register reports it
             self._credentials.refresh()
-        return await self._done(form, signed, request_id, now)
+        return await self._done(form, signed, request_id, now, bill)
 
-    async def _done(self, form: decoding.Form, signed: AuthenticationRequest, request_id: bytes, now: int) -> Done:
+    async def _done(
+        self, form: decoding.Form, signed: AuthenticationRequest, request_id: bytes, now: int, bill: RequestBill
+    ) -> Done:
         """Authenticate the caller and run the operation; raises ServiceError.
 
         The trail has what it did, and what the caller may not do or failed to change.
@@ -162,6 +177,7 @@ class IdentityRequests:
         asked_with = partial(self._asked, claim, signed, now, judged)
         asked = asked_with(self._credentials, self._signing_keys)
         act = Act(request_id, _standing(f"{form.service}:{form.action}", asked, self._trail.operator), judged)
+        self._admit(operation, asked, bill)
         try:
             parameters = decoding.parameters(form, operation.parameters)
             if operation.changes:
@@ -170,14 +186,35 @@ class IdentityRequests:
             done = operation.run(asked, parameters)
         except ServiceError as error:
             if self._credentials.refresh_for_miss():  # a command has replaced the register since
-                return await self._done(form, signed, request_id, now)
+                return await self._done(form, signed, request_id, now, bill)
             code = rendering.error_name(error.code)
-            if claim is not None and (operation.changes or code == _DENIED):  # strangers could fill the disk
-                await self._trail.record(replace(act, code=code))
+            if asked.caller is not None and (operation.changes or code == _DENIED):  # strangers could fill the disk
+                await self._record_refusal(replace(act, code=code), asked.caller)
             raise
         if done.session is not None:
+            # Nobody has signed a request with a token. The role's account pays only now, or strangers could make it.
+            bill.admit(operation.service, done.session.arn.split(":")[4], changes=False, is_root=False)
             await self._trail.record(_of_session(act, done.session, done.events))
         return done
+
+    def _admit(self, operation: IdentityOperation, asked: Asked, bill: RequestBill) -> None:
+        """Count a signed request, and record the use of its credentials; raises ServiceError Throttling."""
+        caller = asked.caller
+        if caller is not None:
+            region = str(caller.context["aws:requestedregion"])
+            self._last_uses.record(caller.access_key_id, caller.session, operation.service, region, asked.now)
+            bill.admit(operation.service, caller.account, changes=operation.changes, is_root=caller.attached is None)
+
+    async def _record_refusal(self, act: Act, caller: Caller) -> None:
+        """Write a refusal to the trail; raises NotWrittenDown, and ServiceError Throttling if the caller has too many.
+
+        A caller is never told that a request is denied unless the trail has it.
+        """
+        # By unique id, because callers can make sessions with ever new names.
+        principal = caller.account if caller.attached is None else caller.attached.unique_id
+        self._limiter.admit(RECORDED_REFUSALS, principal)
+        concerned = {name[:_MAX_REFUSED_NAME_CHARACTERS]: details for name, details in act.concerned.items()}
+        await self._trail.record(replace(act, concerned=concerned))
 
     async def _changed(
         self,
@@ -231,6 +268,7 @@ class IdentityRequests:
             new_id=credentials.new_id,
             new_key=credentials.new_key,
             judge=self._judge(caller, now, judged),
+            last_uses=self._last_uses.uses,
         )
 
     def _judge(self, caller: Caller | None, now: int, judged: dict[str, Mapping[str, str]]) -> Judge:

@@ -6,15 +6,17 @@ for each signed request of a customer (``spec/storage-service.md``).
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import lru_cache
-from typing import Final, NamedTuple
+from functools import lru_cache, partial
+from typing import Final, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
+from keystead.core.identities.last_used import LastUseTracker
 from keystead.core.identities.sealing_keys import SealingKeys
 from keystead.core.identities.session import attached_policies, caller_of
-from keystead.core.objects import access, buckets, conditions, key_requests, new_buckets, requests
+from keystead.core.objects import access, buckets, conditions, existence, key_requests, new_buckets, requests
 from keystead.core.objects.buckets import Bucket
+from keystead.core.objects.policy_mistakes import require_effective_denies
 from keystead.core.policy.budget import Budget, EvaluationThrottle
 from keystead.core.policy.compiled import CompiledPolicy, compile_policy
 from keystead.core.policy.condition_keys import Values
@@ -22,7 +24,12 @@ from keystead.core.policy.decision import Allowed, Denial, PolicyDecision, reaso
 from keystead.core.policy.document import PolicyKind, parse
 from keystead.core.policy.evaluation import AttachedPolicies, evaluate_bucket
 from keystead.core.policy.malformed import malformed
-from keystead.core.policy.named_principals import principals_in, rename_in_policy, require_existing_principals
+from keystead.core.policy.named_principals import (
+    hide_foreign_ids,
+    principals_in,
+    rename_in_policy,
+    require_existing_principals,
+)
 from keystead.core.policy.request import EvaluationRequest, of_principal, of_time
 from keystead.core.ports import Randomness
 from keystead.core.protocols.authentication import Denied, PermittedRequest, ProvenKeyRequest, StorageRequest
@@ -48,6 +55,10 @@ _EXPECTED_OWNERS: Final = ("x-amz-expected-bucket-owner", "x-amz-source-expected
 """Headers with the accounts that must own the bucket and the one to copy from."""
 _CHANGING: Final = ("PutBucketPolicy", "DeleteBucketPolicy", "PutBucketEncryption", "DeleteBucketEncryption")
 """Operations that change the record of a bucket."""
+_Decide: TypeAlias = Callable[
+    [access.ObjectAccess, Iterable[dict[str, Values]]], tuple[EvaluationRequest, PolicyDecision]
+]
+"""Evaluates an access, and again with each alternative set of condition keys until one is allowed."""
 
 
 class _Judged(NamedTuple):
@@ -82,6 +93,7 @@ class StorageAuthorizer:
         regions: Sequence[str],
         randomness: Randomness,
         longest_url: int = any_request.LONGEST_URL,
+        last_uses: LastUseTracker | None = None,
     ) -> None:
         """Serve these ``regions``, the first of which counts for requests that concern none.
 
@@ -94,6 +106,7 @@ class StorageAuthorizer:
         self._regions = regions
         self._randomness = randomness
         self._longest_url = longest_url
+        self._last_uses = last_uses or LastUseTracker()
         self._request_ids = RequestIds(randomness)
         self._throttle = EvaluationThrottle()
         self.verdicts: Counter[str] = Counter()
@@ -142,6 +155,7 @@ class StorageAuthorizer:
                 raise any_request.wrong_region(authorization.region, one.region)
         if authorization.region not in self._regions:
             raise any_request.wrong_region(authorization.region, self._regions[0])
+        self._last_uses.record(credential.access_key_id, credential.session, "s3", authorization.region, now)
         new, location = self._asked_of_bucket(request.body if makes else b"", request, claims)
         judged = _Judged(request, parsed, claims, credential, bucket, source, new, location, now)
         for one, name in zip((bucket, source), _EXPECTED_OWNERS, strict=True):
@@ -168,6 +182,28 @@ class StorageAuthorizer:
 
     def _require_access(self, judged: _Judged) -> None:
         """Raise ServiceError AccessDenied unless policies allow all that the request does."""
+        wanted = access.accesses(judged.parsed, judged.request.deleted, copies_tags=judged.request.copies_tags)
+        if judged.new.tags:
+            wanted = (*wanted, access.ObjectAccess("s3:PutBucketTagging", judged.parsed.target))
+        decide = self._prepare_decisions(judged)
+        for needed in wanted:
+            asked, decision = decide(needed, access.inherited(judged.parsed, needed, judged.request.data_keys))
+            if not isinstance(decision, Allowed):
+                raise ServiceError("AccessDenied", _reason(decision, asked))
+
+    def _may_learn_of_absence(self, judged: _Judged) -> bool:
+        """Whether the caller may learn that the object which the request needs does not exist."""
+        name = existence.find_required_object(judged.parsed)
+        if name is None or judged.request.data_keys:  # an object with a data key exists
+            return True
+        decide = self._prepare_decisions(judged)
+        # Whoever may list with the object's own name as the prefix learns the same.
+        with_prefix: list[dict[str, Values]] = [{conditions.FROM_PARAMETERS["prefix"]: name.key}]
+        accesses = existence.list_listing_accesses(judged.parsed, name)
+        return any(isinstance(decide(needed, with_prefix)[1], Allowed) for needed in accesses)
+
+    def _prepare_decisions(self, judged: _Judged) -> _Decide:
+        """Return a function that evaluates one access of this request; it raises ServiceError."""
         holder = judged.credential.holder
         caller = caller_of(holder.principal, holder.attached)
         identity = tuple(
@@ -182,10 +218,10 @@ class StorageAuthorizer:
         }
         # Whoever makes a bucket needs no permission of the one that has the name already.
         target = None if judged.parsed.operation.name == _CREATE else judged.bucket
-        wanted = access.accesses(judged.parsed, judged.request.deleted, copies_tags=judged.request.copies_tags)
-        if judged.new.tags:
-            wanted = (*wanted, access.ObjectAccess("s3:PutBucketTagging", judged.parsed.target))
-        for needed in wanted:
+
+        def decide(
+            needed: access.ObjectAccess, alternatives: Iterable[dict[str, Values]]
+        ) -> tuple[EvaluationRequest, PolicyDecision]:
             bucket = judged.source if needed.in_source else target
             if needed.in_source and bucket is None:
                 raise _no_bucket()
@@ -197,38 +233,20 @@ class StorageAuthorizer:
                 resource_account=holder.account if bucket is None else bucket.account,
                 context=context,
             )
-            of_upload = access.inherited(judged.parsed, needed, judged.request.data_keys)
-            others = (replace(asked, context=context | values) for values in of_upload)
+            others = (replace(asked, context=context | values) for values in alternatives)
             policy = _compiled(bucket.policy, PolicyKind.KEY) if bucket is not None and bucket.policy else None
-            self._require_one(asked, others, policy, identity, judged)
+            evaluate = partial(_evaluate_any, asked, others, policy, identity)
+            return asked, self._throttle.run(holder.account, judged.now, evaluate)
 
-    def _require_one(
-        self,
-        asked: EvaluationRequest,
-        others: Iterable[EvaluationRequest],
-        policy: CompiledPolicy | None,
-        identity: AttachedPolicies,
-        judged: _Judged,
-    ) -> None:
-        """Raise ServiceError AccessDenied unless policies allow this access, or one of the other readings of it."""
-
-        def decide(budget: Budget) -> PolicyDecision:
-            decision = evaluate_bucket(asked, policy, identity, budget)
-            if isinstance(decision, Allowed):
-                return decision
-            found = (evaluate_bucket(one, policy, identity, budget) for one in others)
-            return next((one for one in found if isinstance(one, Allowed)), decision)
-
-        decision = self._throttle.run(judged.credential.holder.account, judged.now, decide)
-        if not isinstance(decision, Allowed):
-            raise ServiceError("AccessDenied", _reason(decision, asked))
+        return decide
 
     def _prove(self, judged: _Judged, audience: OperatorId, voucher: Voucher) -> PermittedRequest:
         """Return the permitted request, with its proven key requests; raises ServiceError."""
         holder, bucket = judged.credential.holder, judged.bucket
         if judged.request.chunks is not None:
             return PermittedRequest(voucher.index, holder.account, judged.region, ())
-        changed, shown = self._changed(judged), self._shown(judged)
+        changed = self._changed(judged)
+        shown = self._shown(judged) if self._may_learn_of_absence(judged) else existence.MAY_NOT_LIST
         caller = StandingClaims(
             principal=holder.principal,
             account=holder.account,
@@ -310,10 +328,11 @@ class StorageAuthorizer:
         try:
             document = parse(body)
             conditions.require_known_keys(document)
+            require_effective_denies(document)
             policy = compile_policy(document)
             if not access.concerns_bucket(policy, bucket.name):
                 raise malformed("Policy has invalid resource")
-            existing = self._existing(body.decode())
+            existing = hide_foreign_ids(body.decode(), self._existing(body.decode()), bucket.account)
             require_existing_principals(policy, existing)
         except ServiceError as error:
             raise ServiceError("MalformedPolicy", error.message) from None
@@ -321,6 +340,21 @@ class StorageAuthorizer:
 
     def _existing(self, policy: str) -> dict[str, str]:
         return self._credentials.existing(tuple(principals_in(policy)))
+
+
+def _evaluate_any(
+    asked: EvaluationRequest,
+    others: Iterable[EvaluationRequest],
+    policy: CompiledPolicy | None,
+    identity: AttachedPolicies,
+    budget: Budget,
+) -> PolicyDecision:
+    """Return the decision on an access, which is allowed also if one of the other readings of it is."""
+    decision = evaluate_bucket(asked, policy, identity, budget)
+    if isinstance(decision, Allowed):
+        return decision
+    decisions = (evaluate_bucket(other, policy, identity, budget) for other in others)
+    return next((found for found in decisions if isinstance(found, Allowed)), decision)
 
 
 def _new_bucket(judged: _Judged) -> Bucket | None:
@@ -341,7 +375,7 @@ def _reason(decision: Denial, asked: EvaluationRequest) -> str:
     """Return the message for a denial, as Amazon S3 words it: only the owner's users learn why."""
     if asked.principal.account != asked.resource_account:
         return "Access Denied"
-    where = "" if asked.resource == "*" else f' on resource: "{asked.resource}"'
+    where = "" if asked.action == "s3:ListAllMyBuckets" else f' on resource: "{asked.resource}"'
     why = reason_for_denial(decision, asked)
     return f"User: {asked.principal.arn} is not authorized to perform: {asked.action}{where} {why}"
 

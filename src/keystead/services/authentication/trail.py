@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.core.audit.identity_events import REGISTER, Act, acts_block
+from keystead.core.audit.identity_events import HOST_USER, REGISTER, Act, acts_block
 from keystead.core.audit.writing import ServiceSigner, SharedTrail
 from keystead.core.domain.state import operator_id
 from keystead.core.identities.differences import differences
@@ -21,6 +21,22 @@ from keystead.errors import NotWrittenDown, OperatorError
 from keystead.primitives.digest import sha256
 from keystead.primitives.openssh import OperatorKey
 
+RESERVE_BYTES: Final = 64 * 1024 * 1024
+"""Disk space that is kept for revocations: for their records, and for the identity store, which is written whole."""
+_MAX_RESERVE_FRACTION: Final = 0.1
+"""Of a small disk."""
+_REVOKING_ACTIONS: Final = ("iam:Delete", "iam:Detach", "iam:UpdateAccessKey")
+"""Prefixes of the actions that may use half of the reserve."""
+
+
+def _compute_reserve(act: Act, disk_size: int) -> float:
+    """Return the bytes that must be free for this act to be recorded."""
+    if act.standing.principal.startswith(HOST_USER):
+        return 0
+    reserve = min(RESERVE_BYTES, _MAX_RESERVE_FRACTION * disk_size)
+    # Only half, because a user can switch an access key off and on for ever.
+    return reserve / 2 if not act.code and act.standing.action.startswith(_REVOKING_ACTIONS) else reserve
+
 
 class IdentityTrail:
     """Writes the trail, from any thread."""
@@ -29,12 +45,16 @@ class IdentityTrail:
         """``lock`` returns a new handle of the trail's directory; ``key`` is that of the service's operator."""
         self._lock = lock
         self._clock = clock
+        self._log = log
         self._trail = SharedTrail(log, ServiceSigner(key))
         self.operator: Final = operator_id(key.public)
 
     def record(self, *acts: Act) -> None:
-        """Write acts down, durably and signed; raises NotWrittenDown."""
+        """Write acts down, durably and signed; raises NotWrittenDown, also if only the reserve is left for them."""
         with self._opened() as trail:
+            usage = self._log.usage()
+            if any(usage.free < _compute_reserve(act, usage.disk) for act in acts):
+                raise NotWrittenDown(f"the last {usage.free} bytes of the disk are reserved for revocations")
             trail.record(acts_block(acts, self._clock.now()))
             trail.sign()
 

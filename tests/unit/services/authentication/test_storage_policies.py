@@ -5,7 +5,9 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.identities.register import put_identity
+from keystead.core.identities.register import Identity, put_identity
+from keystead.core.objects.existence import MAY_NOT_LIST
+from keystead.core.protocols.authentication import Denied, PermittedRequest
 from tests.unit.services.authentication.test_storage_requests import OWNER, STRANGER, Service, allow
 
 BUCKET_AND_OBJECTS = ["arn:aws:s3:::bucket", "arn:aws:s3:::bucket/*"]
@@ -35,3 +37,71 @@ def test_a_service_control_policy_can_keep_root_from_the_bucket_policy(service: 
     register = service.credentials.register
     service.credentials.replace(put_identity(register, replace(register[0], policies=limits)))
     assert service.refused(method, "/bucket?policy=", OWNER, record=record, body=DENY_ALL) == "AccessDenied"
+
+
+def put_policy(service: Service, **statement: object) -> PermittedRequest | Denied:
+    """Return the verdict on a new bucket policy of one statement."""
+    body = {"Version": "2012-10-17", "Statement": {"Effect": "Deny", "Principal": "*"} | statement}
+    return service.ask("PUT", "/bucket?policy=", body=json.dumps(body).encode())
+
+
+@pytest.mark.parametrize(
+    ("action", "resource", "verdict"),
+    [
+        ("s3:DeleteObject", "arn:aws:s3:::bucket", Denied),
+        (["s3:DeleteBucket", "s3:PutBucket*"], "arn:aws:s3:::bucket/*", Denied),
+        (["s3:DeleteBucket", "s3:DeleteObject"], "arn:aws:s3:::bucket/*", PermittedRequest),
+        ("s3:DeleteObject", "arn:aws:s3:::bucket*", PermittedRequest),
+        ("s3:PutBucketWebsite", "arn:aws:s3:::bucket", PermittedRequest),
+    ],
+)
+def test_a_deny_that_no_request_can_match_is_refused(
+    service: Service, action: object, resource: str, verdict: type
+) -> None:
+    assert isinstance(put_policy(service, Action=action, Resource=resource), verdict)
+
+
+def test_a_bucket_policy_cannot_look_up_the_name_behind_a_foreign_unique_id(service: Service) -> None:
+    arn, unique_id = f"arn:aws:iam::{STRANGER}:user/carol", "AIDAEXAMPLEEXAMPLE222"
+    service.credentials.replace(put_identity(service.credentials.register, Identity(arn, unique_id)))
+    verdicts = [put_policy(service, Principal={"AWS": name}, Action="s3:*", Resource="*") for name in (arn, unique_id)]
+    assert list(map(type, verdicts)) == [PermittedRequest, Denied]
+
+
+@pytest.mark.parametrize(
+    ("method", "target", "headers"),
+    [
+        ("GET", "/bucket/a/key", {}),
+        ("HEAD", "/bucket/a/key", {}),
+        ("GET", "/bucket/a/key?versionId=7", {}),
+        ("GET", "/bucket/a/key?tagging=", {}),
+        ("PUT", "/bucket/b/copy", {"x-amz-copy-source": "bucket/a/key"}),
+    ],
+)
+def test_only_callers_who_may_list_learn_that_an_object_is_missing(
+    service: Service, method: str, target: str, headers: dict[str, str]
+) -> None:
+    objects = allow("s3:*", "arn:aws:s3:::bucket/*")
+
+    def listing(prefix: str) -> object:
+        return allow("s3:ListBucket", "arn:aws:s3:::bucket", Condition={"StringLike": {"s3:prefix": prefix}})
+
+    cases = [((), MAY_NOT_LIST), ((listing("b/*"),), MAY_NOT_LIST), ((listing("a/*"),), "")]
+    for number, (policies, content) in enumerate([*cases, ((allow("s3:ListBucket", "*"),), "")]):
+        user = service.user(f"user-{number}", objects, *policies)
+        assert service.permitted(method, target, user, headers=headers, source_record=service.record).content == content
+
+
+@pytest.mark.parametrize("resource", ["*", "arn:aws:s3:::*"])
+def test_statements_on_all_buckets_apply_to_their_list(service: Service, resource: str) -> None:
+    service.permitted("GET", "/", service.user("allowed", allow("s3:ListAllMyBuckets", resource)), record=b"")
+    denied = service.user("denied", allow("*", "*"), allow("s3:ListAllMyBuckets", resource, "Deny"))
+    assert service.refused("GET", "/", denied, record=b"") == "AccessDenied"
+
+
+@pytest.mark.parametrize("action", ["s3:PutBucketObjectLockConfiguration", "s3:PutBucketVersioning"])
+def test_a_deny_of_object_lock_or_versioning_applies_to_new_buckets(service: Service, action: str) -> None:
+    user = service.user("maker", allow("*", "*"), allow(action, "*", "Deny"))
+    service.permitted("PUT", "/new", user, record=b"")
+    locked = {"x-amz-bucket-object-lock-enabled": "true"}
+    assert service.refused("PUT", "/new", user, headers=locked, record=b"") == "AccessDenied"

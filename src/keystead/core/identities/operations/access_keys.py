@@ -5,6 +5,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from keystead.core.identities.last_used import LastUse
 from keystead.core.identities.operations.operation import Asked, Done, IdentityOperation
 from keystead.core.identities.operations.paging import page
 from keystead.core.identities.operations.subjects import conditions_of, operation, signer_or_subject, with_identity
@@ -79,20 +80,23 @@ def _delete(asked: Asked, request: iam_shapes.DeleteAccessKeyRequest) -> Done:
 
 
 def _last_used(asked: Asked, request: iam_shapes.GetAccessKeyLastUsedRequest) -> Done:
-    """Say whose access key this is, as Terraform asks before it takes one over.
-
-    Nobody notes when a key is used: audit trails have that. The error is the same for a key that does not exist.
-    """
+    """Say whose access key this is, and when it was last used. The error is the same for a key that does not exist."""
     caller, key_id = asked.signer, request.access_key_id
     for user in asked.stored.identities:
         if user.account == caller.account and any(key.id == key_id for key in user.keys):
             with suppress(AccessDenied):
                 asked.judge(_LAST_USED, user.arn, conditions_of(user))
-                return Done(content={**_named(user), "AccessKeyLastUsed": {"ServiceName": "N/A", "Region": "N/A"}})
+                return Done(content={**_named(user), "AccessKeyLastUsed": _describe_use(asked.last_uses.get(key_id))})
     raise ServiceError(
         "AccessDenied",
         f"User: {caller.principal} is not authorized to perform: {_LAST_USED} on resource: access key {key_id}",
     )
+
+
+def _describe_use(use: LastUse | None) -> dict[str, Content]:
+    if use is None:
+        return {"ServiceName": "N/A", "Region": "N/A"}
+    return {"LastUsedDate": iso_time(use.time), "ServiceName": use.service, "Region": use.region}
 
 
 OPERATIONS: Final[tuple[IdentityOperation, ...]] = (

@@ -18,7 +18,9 @@ from keystead.core.identities.operations.subjects import (
     with_identity,
 )
 from keystead.core.identities.register import Identity
+from keystead.core.objects.policy_mistakes import find_impossible_arns
 from keystead.core.policy.document import PolicyKind, parse
+from keystead.core.policy.malformed import malformed
 from keystead.errors import ServiceError
 
 _COMPACT: Final = -1
@@ -28,7 +30,12 @@ _MOST: Final = 10
 
 def checked_policy(text: str) -> str:
     """Return a policy as it is stored; raises ServiceError MalformedPolicyDocument, LimitExceeded."""
-    parse(text, PolicyKind.IDENTITY)
+    document = parse(text, PolicyKind.IDENTITY)
+    if next(find_impossible_arns(document), None) is not None:  # a Deny on it would deny nothing
+        raise malformed("The ARN of a bucket or object has no region and no account, and an IAM ARN has no region.")
+    sids = [statement.sid for statement in document.statements if statement.sid]
+    if len(set(sids)) < len(sids):
+        raise malformed("Statement IDs (SID) in a single policy must be unique.")
     return json.format(text, indent=_COMPACT)
 
 

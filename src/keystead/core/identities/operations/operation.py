@@ -10,6 +10,7 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
+from keystead.core.identities.last_used import LastUses
 from keystead.core.identities.register import AccessKey
 from keystead.core.identities.sealing_keys import StoredRegister
 from keystead.core.identities.session import StsSession
@@ -75,6 +76,8 @@ class Asked(msgspec.Struct, frozen=True, kw_only=True):
     new_key: Callable[[str], AccessKey]
     """Returns a random access key whose id has this prefix."""
     judge: Judge
+    last_uses: LastUses = {}
+    """When access keys and roles were last used."""
 
     @property
     def signer(self) -> Caller:

@@ -1,12 +1,14 @@
 """Lists of AWS IAM in pages."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final, Protocol, TypeVar
 
 from keystead.core.protocols.aws_query.rendering import Content
 
 _MOST: Final = 100
 """Items of a page, unless the request says otherwise."""
+MAX_PAGE_BYTES: Final = 256 * 1024
+"""A page ends once its items have this size, so it has at least one item."""
 T = TypeVar("T")
 
 
@@ -33,6 +35,22 @@ def page(request: Paged, items: Iterable[T], place: Callable[[T], str]) -> tuple
     if len(left) <= most:
         return left, {"IsTruncated": "false"}
     return left[:most], {"IsTruncated": "true", "Marker": place(left[most - 1])}
+
+
+def render_page(
+    request: Paged, items: Iterable[T], place: Callable[[T], str], render: Callable[[T], Mapping[str, Content]]
+) -> tuple[list[Content], dict[str, Content]]:
+    """Return a page like ``page``, with rendered items, and with fewer of them if they are long."""
+    chosen, following = page(request, items, place)
+    rendered: list[Content] = []
+    size = 0
+    for index, item in enumerate(chosen):
+        if size >= MAX_PAGE_BYTES:
+            return rendered, {"IsTruncated": "true", "Marker": place(chosen[index - 1])}
+        members = render(item)
+        rendered.append(members)
+        size += sum(len(name) + len(value) for name, value in members.items())
+    return rendered, following
 
 
 def numbered(items: Iterable[T]) -> list[tuple[str, T]]:

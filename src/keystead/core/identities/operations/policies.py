@@ -13,7 +13,7 @@ from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersi
 from keystead.core.identities.operations import tagging
 from keystead.core.identities.operations.attached_policies import checked_policy
 from keystead.core.identities.operations.operation import Asked, Done, IdentityOperation
-from keystead.core.identities.operations.paging import number_of, numbered, page
+from keystead.core.identities.operations.paging import number_of, numbered, page, render_page
 from keystead.core.identities.operations.subjects import (
     ROLE,
     USER,
@@ -158,8 +158,10 @@ def _list_policies(asked: Asked, request: iam_shapes.ListPoliciesRequest) -> Don
     if usage or request.only_attached:
         wanted = (usage,) if usage else (_PERMISSIONS, _BOUNDARY)
         found = [one for one in found if any(usages[one.arn, used_as] for used_as in wanted)]
-    policies, following = page(request, found, lambda policy: name_in(policy.arn))
-    return Done(content={"Policies": [_listed(policy, usages) for policy in policies], **following})
+    policies, following = render_page(
+        request, found, lambda policy: name_in(policy.arn), lambda policy: _listed(policy, usages)
+    )
+    return Done(content={"Policies": policies, **following})
 
 
 def _delete_policy(asked: Asked, request: iam_shapes.DeletePolicyRequest) -> Done:

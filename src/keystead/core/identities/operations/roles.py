@@ -6,7 +6,7 @@ from urllib.parse import quote
 from msgspec.structs import replace
 
 from keystead.core.identities.operations.operation import Asked, Done, IdentityOperation
-from keystead.core.identities.operations.paging import page
+from keystead.core.identities.operations.paging import render_page
 from keystead.core.identities.operations.subjects import (
     ROLE,
     arn_below,
@@ -44,8 +44,8 @@ def _listed(role: Identity, names: PrincipalNames) -> dict[str, Content]:
     }
 
 
-def _shown(role: Identity, names: PrincipalNames) -> dict[str, Content]:
-    return {"Role": {**_listed(role, names), **shown_boundary(role), **shown_tags(role.tags)}}
+def _shown(role: Identity, names: PrincipalNames, **more: Content) -> dict[str, Content]:
+    return {"Role": {**_listed(role, names), **shown_boundary(role), **shown_tags(role.tags), **more}}
 
 
 def _refuse_sign_in(seconds: int | None) -> None:
@@ -59,7 +59,7 @@ def _create_role(asked: Asked, request: iam_shapes.CreateRoleRequest) -> Done:
     names = PrincipalNames(asked.stored.identities)
     role = replace(
         new_identity(ROLE, asked, request),
-        trust=trust_policy(request.assume_role_policy_document, names),
+        trust=trust_policy(request.assume_role_policy_document, names, asked.signer.account),
         description=request.description or "",
         longest=request.max_session_duration or SESSION_SECONDS,
     )
@@ -67,16 +67,19 @@ def _create_role(asked: Asked, request: iam_shapes.CreateRoleRequest) -> Done:
 
 
 def _get_role(asked: Asked, request: iam_shapes.GetRoleRequest) -> Done:
-    return Done(content=_shown(subject(ROLE, "iam:GetRole", asked, request), PrincipalNames(asked.stored.identities)))
+    role = subject(ROLE, "iam:GetRole", asked, request)
+    use = asked.last_uses.get(role.unique_id)
+    last_used = {} if use is None else {"LastUsedDate": iso_time(use.time), "Region": use.region}
+    return Done(content=_shown(role, PrincipalNames(asked.stored.identities), RoleLastUsed=last_used))
 
 
 def _list_roles(asked: Asked, request: iam_shapes.ListRolesRequest) -> Done:
     prefix = request.path_prefix or "/"
     asked.judge("iam:ListRoles", arn_below(asked.signer.account, ROLE.word, prefix, ""))
     found = [role for role in of_kind(asked, ROLE) if path_in(role.arn).startswith(prefix)]
-    roles, following = page(request, found, lambda role: role.name[2])
     names = PrincipalNames(asked.stored.identities)
-    return Done(content={"Roles": [_listed(role, names) for role in roles], **following})
+    roles, following = render_page(request, found, lambda role: role.name[2], lambda role: _listed(role, names))
+    return Done(content={"Roles": roles, **following})
 
 
 def _update_role(asked: Asked, request: iam_shapes.UpdateRoleRequest) -> Done:
@@ -97,7 +100,7 @@ def _update_description(asked: Asked, request: iam_shapes.UpdateRoleDescriptionR
 
 def _update_trust(asked: Asked, request: iam_shapes.UpdateAssumeRolePolicyRequest) -> Done:
     role = subject(ROLE, "iam:UpdateAssumeRolePolicy", asked, request)
-    trust = trust_policy(request.policy_document, PrincipalNames(asked.stored.identities))
+    trust = trust_policy(request.policy_document, PrincipalNames(asked.stored.identities), role.account)
     return Done(stored=with_identity(asked.stored, role, replace(role, trust=trust)))
 
 

@@ -5,7 +5,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from keystead.core.identities.operations.operation import Asked, Done, IdentityOperation
-from keystead.core.identities.operations.paging import page
+from keystead.core.identities.operations.paging import render_page
 from keystead.core.identities.operations.subjects import (
     USER,
     arn_below,
@@ -59,8 +59,8 @@ def _list_users(asked: Asked, request: iam_shapes.ListUsersRequest) -> Done:
     prefix = request.path_prefix or "/"
     asked.judge("iam:ListUsers", arn_below(asked.signer.account, USER.word, prefix, ""))
     found = [user for user in of_kind(asked, USER) if path_in(user.arn).startswith(prefix)]
-    users, following = page(request, found, lambda user: user.name[2])
-    return Done(content={"Users": [_listed(user) for user in users], **following})
+    users, following = render_page(request, found, lambda user: user.name[2], _listed)
+    return Done(content={"Users": users, **following})
 
 
 def _update_user(asked: Asked, request: iam_shapes.UpdateUserRequest) -> Done:

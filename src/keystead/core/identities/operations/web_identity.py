@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from keystead.core.identities.operations.operation import Asked, Done, IdentityOperation
 from keystead.core.identities.operations.role_session import find_role, open_session
 from keystead.core.identities.register import Identity
-from keystead.core.identities.trust import compiled_web_trust
+from keystead.core.identities.trust import compiled_web_trust, list_condition_keys
 from keystead.core.identities.web_tokens import WebIdentity, read_token
 from keystead.core.policy.condition_keys import Values, values_by_key
 from keystead.core.policy.principals import visitor
@@ -47,7 +47,7 @@ def _require(asked: Asked, role: Identity, shown: WebIdentity, session_name: str
     """
     context: dict[str, Values] = {
         **asked.context,
-        **shown.conditions,
+        **shown.select_conditions(list_condition_keys(role.trust)),
         **values_by_key("aws:resourcetag/", role.tags.items()),
         **values_by_key("iam:resourcetag/", role.tags.items()),
         "aws:resourceaccount": role.account,

@@ -25,6 +25,8 @@ _MOST: Final = 1_000
 """Parameters of a request."""
 _NAME: Final = re.compile(r"[A-Za-z0-9]{1,128}(?:\.[A-Za-z0-9]{1,128}){0,7}")
 """Of a parameter, such as ``Tags.member.1.Key``."""
+_MAX_DIGITS: Final = 20
+"""Python refuses to convert a number with thousands of digits."""
 _MEMBER: Final = "member"
 _ENCODED: Final = re.compile(rb"(?:[^%]|%[0-9A-Fa-f]{2})*")
 UNPRINTABLE: Final = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
@@ -164,7 +166,7 @@ def _clauses(declared: Mapping[str, inspect.Field], given: Mapping[str, Value]) 
 
 
 def _clauses_of_number(kind: Kind, value: Value, place: str) -> Iterator[str]:
-    if isinstance(value, str) and value.isascii() and value.isdecimal():
+    if isinstance(value, str) and value.isascii() and value.isdecimal() and len(value) <= _MAX_DIGITS:
         yield from unmet(kind, int(value), place)
     else:
         yield f"Value at '{place}' failed to satisfy constraint: Member must be a number"

@@ -1,0 +1,65 @@
+"""When access keys and roles were last used (``spec/last-used.md``)."""
+
+from collections.abc import Container, Mapping
+from typing import Annotated, Final, Literal, TypeAlias
+
+import msgspec
+
+from keystead.core.encoding import StrictCodec
+from keystead.core.identities.session import StsSession
+
+FORMAT_LEVEL: Final = 4
+"""The format level from which last uses are stored."""
+RESOLUTION_MS: Final = 3_600_000
+"""A use is recorded only if the recorded one is at least this old."""
+_Name: TypeAlias = Annotated[str, msgspec.Meta(pattern=r"\A[!-~]{1,128}\Z")]
+
+
+class LastUse(msgspec.Struct, frozen=True, array_like=True, gc=False, order=True):
+    """An authenticated request. Later ones compare as greater."""
+
+    time: Annotated[int, msgspec.Meta(ge=0, lt=2**47)]
+    """Milliseconds since the Unix epoch, within the years that a response can show."""
+    service: _Name
+    """Such as ``kms``."""
+    region: _Name
+
+
+LastUses: TypeAlias = Mapping[str, LastUse]
+"""By access key id, or by the unique id of a role."""
+_Stored: TypeAlias = tuple[Literal[1], dict[_Name, LastUse]]
+_CODEC: Final[StrictCodec[_Stored]] = StrictCodec(_Stored, "last uses of access keys")
+
+
+def encode_last_uses(uses: LastUses) -> bytes:
+    """Return the stored form."""
+    return _CODEC.encode((1, dict(sorted(uses.items()))))
+
+
+def decode_last_uses(content: bytes) -> LastUses:
+    """Return the uses in a stored form; raises FormatError."""
+    return _CODEC.decode(content)[1]
+
+
+def merge_last_uses(first: LastUses, second: LastUses, existing: Container[str]) -> dict[str, LastUse]:
+    """Return the later use of each access key and role that still exists."""
+    merged = {name: use for name, use in first.items() if name in existing}
+    for name, use in second.items():
+        if name in existing and (name not in merged or merged[name] < use):
+            merged[name] = use
+    return merged
+
+
+class LastUseTracker:
+    """The last uses that one process knows. One thread changes it; others may read ``uses``."""
+
+    def __init__(self) -> None:
+        """Start without any."""
+        self.uses: dict[str, LastUse] = {}
+
+    def record(self, access_key_id: str, session: StsSession | None, service: str, region: str, now: int) -> None:
+        """Record that an access key, or the role of a session, has signed a request at ``now`` milliseconds."""
+        name = access_key_id if session is None else session.unique_id
+        known = self.uses.get(name)
+        if known is None or now - known.time >= RESOLUTION_MS:
+            self.uses[name] = LastUse(now, service, region)

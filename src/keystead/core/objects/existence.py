@@ -1,0 +1,29 @@
+"""The rule of Amazon S3 that only callers who may list a bucket learn that an object does not exist."""
+
+from typing import Final
+
+from keystead.core.objects.access import ObjectAccess
+from keystead.core.objects.requests import ObjectName, ObjectRequest
+
+MAY_NOT_LIST: Final = "may not list"
+"""The ``content`` of a verdict whose caller gets AccessDenied if the object does not exist."""
+_WRITING_OPERATIONS: Final = frozenset(
+    {
+        *("AbortMultipartUpload", "CompleteMultipartUpload", "CreateMultipartUpload"),
+        *("DeleteObject", "ListParts", "PutObject", "UploadPart"),
+    }
+)
+"""Operations that need no existing object. With a condition they report a missing one, as Amazon S3 documents it."""
+
+
+def find_required_object(request: ObjectRequest) -> ObjectName | None:
+    """Return the object that must exist for this request; None if there is none."""
+    if request.source is not None:
+        return request.source
+    return request.target if request.target.key and request.operation.name not in _WRITING_OPERATIONS else None
+
+
+def list_listing_accesses(request: ObjectRequest, name: ObjectName) -> list[ObjectAccess]:
+    """Return the permissions of which the caller needs one to learn that this object of the request is missing."""
+    actions = ("s3:ListBucket", "s3:ListBucketVersions") if name.version else ("s3:ListBucket",)
+    return [ObjectAccess(action, ObjectName(name.bucket, ""), request.source is not None) for action in actions]

@@ -1,0 +1,28 @@
+"""The row by which hosts share when access keys were last used (``spec/last-used.md``)."""
+
+from typing import Final
+
+from keystead.persistence.database import Database, Transaction
+
+ROW_NAME: Final = "last-used"
+_READ: Final = "SELECT generation, content FROM registers WHERE name = ?"
+_WRITE: Final = """
+INSERT INTO registers (name, generation, content) VALUES (?, ?, ?) ON CONFLICT (name) DO UPDATE
+SET generation = excluded.generation, content = excluded.content WHERE registers.generation = ?"""
+_GENERATION_MODULUS: Final = 2**62
+"""Generations wrap around, so that no value in the database can prevent further writes."""
+
+
+async def read_last_uses(database: Database) -> tuple[int, bytes | None]:
+    """Return the generation and content of the row; 0 and None if there is none. Raises RepositoryError."""
+    rows = await database.fetch(_READ, (ROW_NAME,))
+    return (rows[0][0], rows[0][1]) if rows else (0, None)
+
+
+async def replace_last_uses(database: Database, generation: int, content: bytes) -> None:
+    """Replace the row if it still has this generation, and do nothing otherwise. Raises RepositoryError."""
+
+    async def write(transaction: Transaction) -> None:
+        await transaction.execute(_WRITE, (ROW_NAME, (generation + 1) % _GENERATION_MODULUS, content, generation))
+
+    await database.write(write)  # no failpoint: nothing depends on this write, and the next round repeats it

@@ -1,0 +1,109 @@
+"""Stores when access keys and roles were last used, and shares that with other processes and hosts.
+
+Every copy is merged with every other one by taking the later use (``spec/last-used.md``). So no request waits for a
+write, and a lost write or a database that was rolled back heals in the next round.
+"""
+
+import asyncio
+from collections.abc import Callable, Collection
+from contextlib import AsyncExitStack
+from typing import Final
+
+from keystead.core.identities.last_used import (
+    FORMAT_LEVEL,
+    LastUses,
+    LastUseTracker,
+    decode_last_uses,
+    encode_last_uses,
+    merge_last_uses,
+)
+from keystead.core.identities.register import Register
+from keystead.core.ports import LockedDisk
+from keystead.errors import FormatError, OperatorError, RepositoryError
+from keystead.persistence.database import Database
+from keystead.persistence.engine import opened
+from keystead.persistence.shared_last_uses import read_last_uses, replace_last_uses
+
+DIRECTORY_NAME: Final = "last-used"
+"""A directory of its own, so that its lock is not that of the identity store."""
+FILE_NAME: Final = "uses"
+SYNC_INTERVAL_SECONDS: Final = 10.0
+
+
+class LastUseStore:
+    """Keeps one process's tracker, the host's file and the shared database equal. Owned by one event loop."""
+
+    def __init__(
+        self,
+        tracker: LastUseTracker,
+        identities: Callable[[], Register],
+        open_disk: Callable[[], LockedDisk],
+        format_level: Callable[[], int],
+        report: Callable[[str], None],
+    ) -> None:
+        """``identities`` returns those that exist now. ``report`` is called with each problem."""
+        self._tracker = tracker
+        self._identities = identities
+        self._open_disk = open_disk
+        self._format_level = format_level
+        self._report = report
+
+    async def run(self, database_url: str) -> None:
+        """Synchronize until cancelled; ``database_url`` is empty if this host shares no database."""
+        async with AsyncExitStack() as stack:
+            database = await stack.enter_async_context(opened(database_url)) if database_url else None
+            while True:
+                await self.synchronize_file()
+                if database is not None:
+                    await self.synchronize_database(database)
+                await asyncio.sleep(SYNC_INTERVAL_SECONDS)
+
+    async def synchronize_file(self) -> None:
+        """Merge the tracker with the host's file, and write the file if that changes it."""
+        try:
+            if self._format_level() >= FORMAT_LEVEL:
+                self._adopt(await asyncio.to_thread(self._merge_file, dict(self._tracker.uses), self._list_names()))
+        except (OSError, OperatorError) as error:
+            self._report(f"cannot store the last uses of access keys: {error}")
+
+    async def synchronize_database(self, database: Database) -> None:
+        """Merge the tracker with the shared row. If another host writes first, the next round adds what is missing."""
+        try:
+            if self._format_level() < FORMAT_LEVEL:
+                return
+            generation, content = await read_last_uses(database)
+            shared = self._decode(content, "the database")
+            self._adopt(shared)
+            # Not for entries that are only missing here: this host may not know a new access key yet.
+            if not self._tracker.uses.items() <= shared.items():
+                await replace_last_uses(database, generation, encode_last_uses(self._tracker.uses))
+        except (RepositoryError, OSError) as error:
+            self._report(f"cannot share the last uses of access keys: {error}")
+
+    def _merge_file(self, own: LastUses, existing: Collection[str]) -> LastUses:
+        disk = self._open_disk()  # a new handle, because the thread of a cancelled round may still hold the lock
+        disk.hold(patient=True)
+        try:
+            stored = self._decode(disk.read(FILE_NAME), "the file")
+            merged = merge_last_uses(stored, own, existing)
+            if merged != stored:
+                disk.write(FILE_NAME, encode_last_uses(merged))
+        finally:
+            disk.release()
+        return merged
+
+    def _decode(self, content: bytes | None, source: str) -> LastUses:
+        try:
+            return {} if content is None else decode_last_uses(content)
+        except FormatError:
+            self._report(f"the last uses of access keys in {source} are damaged, and will be replaced")
+            return {}
+
+    def _adopt(self, uses: LastUses) -> None:
+        self._tracker.uses = merge_last_uses(self._tracker.uses, uses, self._list_names())
+
+    def _list_names(self) -> set[str]:
+        """Return the unique ids of all roles, and the ids of all access keys."""
+        identities = self._identities()
+        roles = {identity.unique_id for identity in identities if identity.kind == "role"}
+        return roles | {key.id for identity in identities for key in identity.keys}

@@ -1,0 +1,103 @@
+"""Deny statements deny, and policies reveal nothing about other accounts."""
+
+import json
+from typing import Any
+
+import pytest
+from botocore.exceptions import ClientError
+from msgspec.structs import replace
+
+from keystead.core.identities.register import Identity, put_identity
+from tests.simulators.identity_clients import ACCOUNT, IdentityClients
+from tests.unit.services.authentication.test_web_identity import GITHUB, World, token, trust
+
+
+def build_policy(*statements: dict[str, Any]) -> str:
+    """Return the text of a policy."""
+    return json.dumps({"Version": "2012-10-17", "Statement": statements})
+
+
+def deny_in_trust_policy(world: World, **deny: Any) -> None:
+    """Add a Deny statement to the role's trust policy."""
+    admitted = json.loads(trust())["Statement"]
+    denied = admitted | {"Effect": "Deny"} | deny
+    world.iam.update_assume_role_policy(RoleName="deploy", PolicyDocument=build_policy(admitted, denied))
+
+
+@pytest.mark.parametrize(
+    ("path", "claims", "value"),
+    [
+        ("realm_access.roles", {"realm_access": {"roles": ["staff", "contractor"]}}, "contractor"),
+        ("realm_access/roles", {"realm_access": {"roles": ["contractor"]}}, "contractor"),
+        ("kubernetes.io/pod.name", {"kubernetes.io": {"pod": {"name": "debug"}}}, "debug"),
+        ("oidc.example.com/project", {"oidc.example.com/project": "old"}, "old"),
+        ("teams.name", {"teams": [{"name": "staff"}, {"name": "guests"}]}, "guests"),
+        ("group_ids", {"group_ids": [3, 7]}, "7"),
+        ("risk", {"risk": 0.5}, "0.5"),
+    ],
+)
+def test_a_deny_on_any_claim_denies(path: str, claims: dict[str, Any], value: str) -> None:
+    world = World()
+    deny_in_trust_policy(world, Condition={"ForAnyValue:StringEquals": {f"{GITHUB}:{path}": value}})
+    assert world.refused(token(**claims))[0] == "AccessDenied"
+    world.take(token(realm_access={"roles": ["staff"]}))
+
+
+def test_a_deny_may_name_the_provider_by_domain_name_but_an_allow_may_not() -> None:
+    world = World()
+    deny_in_trust_policy(world, Principal={"Federated": GITHUB}, Condition={})
+    assert world.refused()[0] == "AccessDenied"
+    allowing = trust(Principal={"Federated": GITHUB}, Condition={})
+    world.iam.update_assume_role_policy(RoleName="deploy", PolicyDocument=allowing)
+    assert world.refused()[0] == "AccessDenied"
+
+
+DENY = {"Effect": "Deny", "Action": "s3:DeleteObject", "Resource": "*"}
+
+
+@pytest.mark.parametrize(
+    "statements",
+    [
+        [DENY | {"Resource": "arn:aws:s3:eu-west-1::ledger/*"}],
+        [DENY | {"Resource": f"arn:aws:s3::{ACCOUNT}:ledger/*"}],
+        [DENY | {"Action": "iam:DeleteUser", "Resource": f"arn:aws:iam:eu-west-1:{ACCOUNT}:user/anna"}],
+        [DENY | {"Sid": "Keep"}, DENY | {"Sid": "Keep"}],
+    ],
+)
+def test_iam_refuses_policies_with_mistakes_that_aws_refuses(statements: list[dict[str, Any]]) -> None:
+    with pytest.raises(ClientError, match="MalformedPolicyDocument"):
+        IdentityClients().client("iam").create_policy(PolicyName="odd", PolicyDocument=build_policy(*statements))
+
+
+def test_a_trust_policy_cannot_look_up_the_name_behind_a_foreign_unique_id() -> None:
+    clients = IdentityClients()
+    arn, unique_id = "arn:aws:iam::444455556666:user/carol", "AIDAEXAMPLEEXAMPLE222"
+    clients.credentials.replace(put_identity(clients.credentials.register, Identity(arn, unique_id)))
+    iam = clients.client("iam")
+
+    def trusting(name: str) -> str:
+        return build_policy({"Effect": "Allow", "Principal": {"AWS": name}, "Action": "sts:AssumeRole"})
+
+    iam.create_role(RoleName="shared", AssumeRolePolicyDocument=trusting(arn))
+    for name in (unique_id, "AIDAEXAMPLEEXAMPLE333"):
+        with pytest.raises(ClientError, match="Invalid principal in policy"):
+            iam.create_role(RoleName="lookup", AssumeRolePolicyDocument=trusting(name))
+        with pytest.raises(ClientError, match="Invalid principal in policy"):
+            iam.update_assume_role_policy(RoleName="shared", PolicyDocument=trusting(name))
+
+
+def test_the_creator_of_a_role_can_tag_its_sessions_unless_a_service_control_policy_denies_it() -> None:
+    """As ``docs/how-to/aws-iam.md`` says."""
+    clients = IdentityClients()
+    iam = clients.user("maker", {"Statement": {"Effect": "Allow", "Action": "iam:CreateRole", "Resource": "*"}})
+    trusted = {"Effect": "Allow", "Principal": {"AWS": f"arn:aws:iam::{ACCOUNT}:user/maker"}, "Action": "sts:*"}
+    role = iam.create_role(RoleName="own", AssumeRolePolicyDocument=build_policy(trusted))["Role"]["Arn"]
+    key = clients.client("iam").create_access_key(UserName="maker")["AccessKey"]
+    sts = clients.client("sts", (key["AccessKeyId"], key["SecretAccessKey"]))
+    request = {"RoleArn": role, "RoleSessionName": "me", "Tags": [{"Key": "team", "Value": "payroll"}]}
+    sts.assume_role(**request)
+    limit = build_policy(DENY | {"Effect": "Allow", "Action": "*"}, DENY | {"Action": "sts:TagSession"})
+    register = clients.credentials.register
+    clients.credentials.replace(put_identity(register, replace(register[0], policies=(limit,))))
+    with pytest.raises(ClientError, match="sts:TagSession"):
+        sts.assume_role(**request)

@@ -1,0 +1,142 @@
+"""No caller of AWS STS or AWS IAM takes all of the authentication service's time, or all of its disk."""
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from botocore.exceptions import ClientError
+
+from keystead.core.identities import request_quotas
+from keystead.core.identities.operations.paging import MAX_PAGE_BYTES
+from keystead.core.identities.register import remove_identity
+from keystead.core.identities.request_quotas import RequestLimiter
+from keystead.errors import ServiceError
+from keystead.services.authentication.changes import changing
+from keystead.services.authentication.trail import RESERVE_BYTES, Witness
+from tests.simulators.identity_clients import ACCOUNT, IdentityClients
+from tests.simulators.identity_trail import ACT, memory_trail, written
+from tests.simulators.simulated_host import SeededRandomness
+from tests.unit.services.authentication.test_identity_requests import Service
+from tests.unit.services.authentication.test_web_identity import World, token
+
+EVERYTHING = {"Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}}
+ONE_REQUEST = 1e-6
+"""A rate that allows one request within any test."""
+
+
+def try_call(call: Callable[..., Any], **members: Any) -> str:
+    """Return the error code of a request; empty if it succeeds."""
+    try:
+        call(**members)
+    except ClientError as error:
+        return str(error.response["Error"]["Code"])
+    return ""
+
+
+def test_a_page_of_long_roles_ends_early_and_the_next_one_continues() -> None:
+    iam = IdentityClients().client("iam")
+    user = iam.create_user(UserName="long", Path=f"/{'!' * 510}/")["User"]["UserId"]
+    trust = {"Statement": {"Effect": "Allow", "Principal": {"AWS": [user] * 100}, "Action": "sts:AssumeRole"}}
+    names = [f"role-{number}" for number in range(5)]
+    for name in names:
+        iam.create_role(RoleName=name, AssumeRolePolicyDocument=json.dumps(trust))
+    pages = [[role["RoleName"] for role in page["Roles"]] for page in iam.get_paginator("list_roles").paginate()]
+    assert 1 < 3 * 510 * 100 * 2 / MAX_PAGE_BYTES < 2  # so two roles fill a page
+    assert pages == [names[:2], names[2:4], names[4:]]
+
+
+@pytest.mark.parametrize(
+    ("quota", "service", "operation", "members"),
+    [
+        (request_quotas.STS_REQUESTS, "sts", "get_caller_identity", {}),
+        (request_quotas.IAM_READS, "iam", "list_users", {}),
+        (request_quotas.IAM_CHANGES, "iam", "tag_user", {"UserName": "busy", "Tags": [{"Key": "a", "Value": "b"}]}),
+    ],
+)
+def test_a_user_who_uses_up_a_quota_does_not_throttle_the_root_user(
+    quota: str, service: str, operation: str, members: dict[str, Any]
+) -> None:
+    rates: dict[str, float] = {}
+    clients = IdentityClients(limiter=RequestLimiter(rates, lambda: 0.0))
+    clients.user("busy", EVERYTHING)
+    key = clients.client("iam").create_access_key(UserName="busy")["AccessKey"]
+    rates[quota] = ONE_REQUEST
+    call = getattr(clients.client(service, (key["AccessKeyId"], key["SecretAccessKey"])), operation)
+    assert [try_call(call, **members) for _ in range(2)] == ["", "Throttling"]
+    assert try_call(getattr(clients.client(service), operation), **members) == ""
+
+
+def test_only_admitted_tokens_count_for_the_account_of_a_role() -> None:
+    world = World()
+    world.requests._limiter = RequestLimiter({request_quotas.STS_REQUESTS: ONE_REQUEST}, lambda: 0.0)  # noqa: SLF001
+    assert world.refused(token(sub="repo:other/app:main"))[0] == "AccessDenied"
+    world.take()
+    assert world.refused()[0] == "Throttling"
+
+
+def count_admitted(limiter: RequestLimiter, quota: str, payer: object = "payer") -> int:
+    """Return how many requests the limiter admits at this moment."""
+    for count in range(10_000):
+        try:
+            limiter.admit(quota, payer)
+        except ServiceError:
+            return count
+    raise AssertionError("no limit")
+
+
+@pytest.mark.parametrize(("quota", "rate"), request_quotas.DEFAULT_RATES.items())
+def test_a_quota_allows_its_burst_and_then_its_rate(quota: str, rate: float) -> None:
+    seconds = 0.0
+    limiter = RequestLimiter(request_quotas.DEFAULT_RATES, lambda: seconds)
+    burst = rate * request_quotas.BURST_SECONDS[quota]
+    assert count_admitted(limiter, quota) == burst
+    seconds += 1
+    assert (count_admitted(limiter, quota), count_admitted(limiter, quota, "another")) == (rate, burst)
+
+
+def test_a_long_response_counts_as_many_requests() -> None:
+    limiter = RequestLimiter(request_quotas.DEFAULT_RATES, lambda: 0.0)
+    bill = request_quotas.RequestBill(limiter)
+    for _ in range(2):
+        bill.admit("iam", "account", changes=False, is_root=False)
+    bill.charge_response(99 * request_quotas.RESPONSE_BYTES_PER_REQUEST)
+    assert count_admitted(limiter, request_quotas.IAM_READS, ("account", False)) == 400
+
+
+def test_refusals_in_the_trail_are_short_and_few() -> None:
+    clients = IdentityClients(limiter=RequestLimiter({request_quotas.RECORDED_REFUSALS: ONE_REQUEST}, lambda: 0.0))
+    nobody, other = clients.user("nobody"), clients.user("other")
+    size, count = clients.log.usage().size, len(written(clients.log)[1])
+    arn = f"arn:aws:iam::{ACCOUNT}:policy/{'x' * 2000}"
+    assert [try_call(nobody.get_policy, PolicyArn=arn) for _ in range(3)] == ["AccessDenied", *["Throttling"] * 2]
+    assert len(written(clients.log)[1]) == count + 1
+    assert clients.log.usage().size - size < 1200
+    assert try_call(other.get_policy, PolicyArn=arn) == "AccessDenied"
+
+
+def test_a_caller_who_has_filled_the_trail_can_be_revoked() -> None:
+    clients = IdentityClients()
+    culprit, root = clients.user("culprit"), clients.client("iam")
+    (key,) = root.list_access_keys(UserName="culprit")["AccessKeyMetadata"]
+    log, usage = clients.log, clients.log.usage()
+
+    def leave_free(size: float) -> None:
+        log.usage = lambda: usage._replace(free=int(size))
+
+    leave_free(RESERVE_BYTES - 1)
+    assert try_call(culprit.list_users) == try_call(root.create_user, UserName="new") == "ServiceUnavailable"
+    assert try_call(culprit.delete_user, UserName="culprit") == "ServiceUnavailable"
+    assert log.usage().size == usage.size == sum(map(len, log.files.values()))
+    root.update_access_key(UserName="culprit", AccessKeyId=key["AccessKeyId"], Status="Inactive")
+    leave_free(RESERVE_BYTES / 2 - 1)
+    assert try_call(root.delete_access_key, UserName="culprit", AccessKeyId=key["AccessKeyId"]) == "ServiceUnavailable"
+    with changing(clients.disk, SeededRandomness(1, "host"), "", Witness(memory_trail(log), ACT)) as credentials:
+        credentials.replace(remove_identity(credentials.register, "user/culprit"))
+    assert written(log)[1][-1].standing.principal == "host:ada"
+
+
+def test_a_number_with_thousands_of_digits_is_a_validation_error() -> None:
+    service = Service()
+    status, answer = service.ask("sts", f"Action=AssumeRoleWithWebIdentity&DurationSeconds={'9' * 5000}")
+    assert (status, answer["Error"]["Code"], service.reported) == (400, "ValidationError", [])

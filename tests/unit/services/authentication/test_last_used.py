@@ -1,0 +1,122 @@
+"""Access keys and roles report their last use, after restarts and on all hosts."""
+
+import asyncio
+import json
+from pathlib import Path
+
+import pytest
+
+from keystead.core.identities.last_used import RESOLUTION_MS, LastUse, LastUseTracker
+from keystead.core.identities.register import Identity, LongTermKey
+from keystead.host.system import HostDisk
+from keystead.persistence import engine
+from keystead.persistence.shared_last_uses import read_last_uses, replace_last_uses
+from keystead.services.authentication.last_use_store import FILE_NAME, LastUseStore
+from tests.simulators.identity_clients import ACCOUNT, REGION, IdentityClients
+from tests.simulators.simulated_host import START
+from tests.unit.services.authentication.test_storage_requests import Service
+
+USER = Identity(f"arn:aws:iam::{ACCOUNT}:user/ada", "AIDAADA", keys=(LongTermKey("ONE", b""), LongTermKey("TWO", b"")))
+
+
+def test_iam_reports_the_use_of_an_access_key_even_if_the_request_was_denied() -> None:
+    clients = IdentityClients()
+    user, root = clients.user("ada"), clients.client("iam")
+    (key,) = root.list_access_keys(UserName="ada")["AccessKeyMetadata"]
+    unused = root.get_access_key_last_used(AccessKeyId=key["AccessKeyId"])["AccessKeyLastUsed"]
+    assert unused == {"ServiceName": "N/A", "Region": "N/A"}
+    with pytest.raises(user.exceptions.ClientError, match="SignatureDoesNotMatch"):
+        clients.client("iam", (key["AccessKeyId"], "wrong")).list_users()
+    assert root.get_access_key_last_used(AccessKeyId=key["AccessKeyId"])["AccessKeyLastUsed"] == unused
+    with pytest.raises(user.exceptions.ClientError, match="AccessDenied"):
+        user.list_users()
+    used = root.get_access_key_last_used(AccessKeyId=key["AccessKeyId"])["AccessKeyLastUsed"]
+    assert (used["ServiceName"], used["Region"], used["LastUsedDate"] >= key["CreateDate"]) == ("iam", REGION, True)
+
+
+def test_iam_reports_the_use_of_a_role() -> None:
+    clients = IdentityClients()
+    root = clients.client("iam")
+    trust = {"Statement": {"Effect": "Allow", "Principal": {"AWS": ACCOUNT}, "Action": "sts:AssumeRole"}}
+    arn = root.create_role(RoleName="batch", AssumeRolePolicyDocument=json.dumps(trust))["Role"]["Arn"]
+    assert root.get_role(RoleName="batch")["Role"]["RoleLastUsed"] == {}
+    clients.client("sts", clients.session(arn, name="nightly")).get_caller_identity()
+    assert root.get_role(RoleName="batch")["Role"]["RoleLastUsed"].keys() == {"LastUsedDate", "Region"}
+
+
+def test_requests_for_objects_count() -> None:
+    service = Service()
+    user = service.user("reader")
+    service.refused("GET", "/bucket/key", user)
+    assert service.authorizer._last_uses.uses[user.access_key] == LastUse(service.now, "s3", "us-east-1")  # noqa: SLF001
+
+
+def test_a_use_is_recorded_once_an_hour() -> None:
+    tracker = LastUseTracker()
+    times = []
+    for now in (START, START + RESOLUTION_MS - 1, START + RESOLUTION_MS):
+        tracker.record("ONE", None, "kms", REGION, now)
+        times.append(tracker.uses["ONE"].time)
+    assert times == [START, START, START + RESOLUTION_MS]
+
+
+class Process:
+    """A process of an authentication service, on the host with this directory."""
+
+    def __init__(self, directory: Path, level: int = 4) -> None:
+        self.tracker, self.identities, self.problems = LastUseTracker(), (USER,), []
+        self.store = LastUseStore(
+            self.tracker, lambda: self.identities, lambda: HostDisk(directory), lambda: level, self.problems.append
+        )
+
+    def use(self, key: str, now: int = START) -> "Process":
+        """Record a use."""
+        self.tracker.record(key, None, "kms", REGION, now)
+        return self
+
+    def synchronize_file(self) -> dict[str, int]:
+        """Merge with the file, and return the known times."""
+        asyncio.run(self.store.synchronize_file())
+        return {key: use.time for key, use in self.tracker.uses.items()}
+
+
+def test_uses_of_all_processes_survive_a_restart_until_their_key_is_deleted(tmp_path: Path) -> None:
+    Process(tmp_path).use("ONE", START + 1).synchronize_file()
+    Process(tmp_path).use("ONE").use("TWO").synchronize_file()
+    restarted = Process(tmp_path)
+    assert restarted.synchronize_file() == {"ONE": START + 1, "TWO": START}
+    restarted.identities = ()
+    assert restarted.synchronize_file() == Process(tmp_path).synchronize_file() == {}
+
+
+def test_nothing_is_stored_before_the_upgrade_is_finished(tmp_path: Path) -> None:
+    assert Process(tmp_path, level=3).use("ONE").synchronize_file() == {"ONE": START}
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_damaged_file_is_reported_and_replaced(tmp_path: Path) -> None:
+    (tmp_path / FILE_NAME).write_bytes(b"damaged")
+    process = Process(tmp_path).use("ONE")
+    process.synchronize_file()
+    assert (len(process.problems), Process(tmp_path).synchronize_file()) == (1, {"ONE": START})
+
+
+def test_hosts_share_uses_and_repair_a_database_that_lost_them(tmp_path: Path) -> None:
+    first, second, third = (Process(tmp_path / name) for name in "abc")
+
+    async def share() -> None:
+        repository = str(tmp_path / "keys.sqlite")
+        await engine.upgrade(repository)
+        async with engine.opened(repository) as database:
+            for process in (first.use("ONE"), second.use("TWO"), first):
+                await process.store.synchronize_database(database)
+            assert first.tracker.uses.keys() == second.tracker.uses.keys() == {"ONE", "TWO"}
+            generation, content = await read_last_uses(database)
+            await replace_last_uses(database, generation - 1, b"from a host that was overtaken")
+            assert await read_last_uses(database) == (generation, content)
+            await replace_last_uses(database, generation, b"damaged")
+            for process in (first, third):
+                await process.store.synchronize_database(database)
+
+    asyncio.run(share())
+    assert (third.tracker.uses, len(first.problems)) == (second.tracker.uses, 1)
