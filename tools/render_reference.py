@@ -146,7 +146,8 @@ These are read only when the process starts. Restart the role after a change:
 | Every other field of a configuration | It defines sockets, databases and limits, which are set up at the start. |
 
 To change options of `keystead up`, restart it. It writes these files again, but keeps what you have set in fields for
-which it has no option, such as `notify` and `rotation_age`. If a role is killed, it restarts with the current files.
+which it has no option, such as `notify`, `rotation_age` and a region's `standby_seconds`. If a role is killed, it
+restarts with the current files.
 
 A role opens its log in `logs/` when it starts, and appends to it. To rotate a log, copy and truncate it.
 """
@@ -275,6 +276,13 @@ def _default(value: ast.expr) -> str:
     return repr(getattr(role_configuration, value.id)) if isinstance(value, ast.Name) else ast.unparse(value)
 
 
+def _format_type(annotation: ast.expr) -> str:
+    """Return the type of a field, without the mark for ``keystead up``."""
+    if isinstance(annotation, ast.Subscript) and ast.unparse(annotation.value) == "SetByUp":
+        return ast.unparse(annotation.slice)
+    return ast.unparse(annotation)
+
+
 def _configuration(struct: ast.ClassDef, classes: Mapping[str, ast.ClassDef]) -> str:
     """Return the section of a class. Fields of a private base stand at its end, because that has no section."""
     title = (ast.get_docstring(struct) or "").rstrip(".")
@@ -287,7 +295,7 @@ def _configuration(struct: ast.ClassDef, classes: Mapping[str, ast.ClassDef]) ->
             rows.append(
                 (
                     f"`{ast.unparse(node.target)}`",
-                    f"`{ast.unparse(node.annotation)}`",
+                    f"`{_format_type(node.annotation)}`",
                     default,
                     _documented(body[place + 1 : place + 2]),
                 )

@@ -3,7 +3,7 @@
 They are separate from the recipes, so that the process that writes them need not import what the roles import.
 """
 
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final, Literal, TypeAlias, TypeVar
 
 import msgspec
 
@@ -22,24 +22,31 @@ SLOT_NAME_SIZE: Final = 16
 
 Name = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9._-]{0,63}\Z")]
 """Of an operator or a service."""
+AUTHORITY_PATTERN: Final = r"\A(?:[A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(?::[0-9]{1,5})?\Z"
+"""``HOST`` or ``HOST:PORT``, as in a URL."""
+
+T = TypeVar("T")
+SET_BY_UP: Final = "set by keystead up"
+SetByUp: TypeAlias = Annotated[T, SET_BY_UP]
+"""Marks an optional field that ``keystead up`` sets at each start. It keeps people's edits of all other such fields."""
 
 
 class _Monitored(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """What the configurations of roles have in common."""
 
-    monitoring: str | None = None
+    monitoring: SetByUp[str | None] = None
     """Address at which it reports health and metrics, such as ``unix:run/ROLE.monitoring.sock``."""
 
 
 class Archived(_Monitored, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """What the configurations of roles with an audit trail have in common."""
 
-    audit_listen: str | None = None
+    audit_listen: SetByUp[str | None] = None
     """Address at which the archiver reads the audit trail, and an event reader that of a module; the folder's group may
     connect, or only this user."""
-    archiver: str = ""
+    archiver: SetByUp[str] = ""
     """OpenSSH public key file of the archiver; without it, no part of the audit trail is ever removed."""
-    audit_keep: Annotated[int, msgspec.Meta(ge=0)] = AUDIT_KEEP
+    audit_keep: SetByUp[Annotated[int, msgspec.Meta(ge=0)]] = AUDIT_KEEP
     """Days that archived parts of the audit trail stay on this disk."""
     audit_share: Annotated[float, msgspec.Meta(gt=0, le=1)] = 0.5
     """Share that the trail may take of its own and the free space; above it, archived parts are removed earlier."""
@@ -60,20 +67,20 @@ class ModuleConfiguration(Archived, frozen=True, forbid_unknown_fields=True):
     """Refuse to start as root, or without ``memfd_secret`` (Linux 5.14), unlimited RLIMIT_MEMLOCK, syscall filters."""
     group_may_connect: bool = False
     """Whether members of the process's group may connect to its socket, or only this user."""
-    root_slot: Literal["file", "memory", "pkcs11"] = "file"
+    root_slot: SetByUp[Literal["file", "memory", "pkcs11"]] = "file"
     """Where the root secret is, which encrypts the module's file: in another file, only in memory of ``keepers``, or in
     the hardware security module behind ``device``."""
-    device: str = ""
+    device: SetByUp[str] = ""
     """Address of the device service, which uses a hardware security module for it; needed for the slot ``pkcs11``."""
-    keeper: str | None = None
+    keeper: SetByUp[str | None] = None
     """Address at which it keeps the root secrets of the host's other modules; only this user may connect."""
-    keepers: str = ""
+    keepers: SetByUp[str] = ""
     """Pattern of the ``keeper`` sockets, such as ``/run/keystead/module-*/keeper``; needed for the slot ``memory``."""
-    attestation_roots: list[str] = []
+    attestation_roots: SetByUp[list[str]] = []
     """PEM files with the root certificates of attestation documents; without any, recipients are refused."""
-    key_stores: list[str] = []
+    key_stores: SetByUp[list[str]] = []
     """OpenSSH public key files of the trusted key store services; without any, there are no custom key stores."""
-    partners: str = ""
+    partners: SetByUp[str] = ""
     """TOML file with the domains of other regions that share keys; read again while it runs."""
 
 
@@ -154,11 +161,11 @@ class RegionOfKeys(RegionOfDomain, frozen=True, forbid_unknown_fields=True, kw_o
     """SQLite file of the region's key repository, or the ``postgresql://`` URL of a database."""
     standby_seconds: Annotated[int, msgspec.Meta(ge=0, le=60)] = 60
     """For how long keys are read from a standby while no primary answers; a change may go unnoticed for as long."""
-    key_stores: str = ""
+    key_stores: SetByUp[str] = ""
     """Address of the region's key store service; empty if it has none."""
     remote_key_stores: list[str] = []
     """Addresses at which other hosts run it when this one does not; only one may run at a time."""
-    events: str = ""
+    events: SetByUp[str] = ""
     """Address of the host's event reader, for LookupEvents; empty if it has none. Read again while it runs."""
     remote_events: list[str] = []
     """Addresses of the event readers of other hosts; read again while it runs."""
@@ -177,20 +184,22 @@ class AuthenticationConfiguration(Archived, frozen=True, forbid_unknown_fields=T
     """Regions that requests may be signed for, each with its own domain; the first one lists the front ends."""
     group_may_connect: bool = False
     """Whether members of the process's group may connect to its socket, or only this user."""
-    register: str = ""
+    register: SetByUp[str] = ""
     """``postgresql://`` URL of the database by which hosts share users, roles and access keys, sealed."""
     longest_presigned_url: Annotated[int, msgspec.Meta(ge=1, le=604_800)] = 604_800
     """Seconds for which the storage service accepts a presigned URL at most, whatever the URL says."""
     others: list[str] = []
     """Addresses of authentication services on other hosts, one of which gives a new host the key of the register."""
-    key_stores: list[str] = []
+    key_stores: SetByUp[list[str]] = []
     """OpenSSH public key files of the key store services that get the keys which encrypt key stores."""
     hosts: str = ""
     """TOML file with the other hosts of the domain, which ``keystead host`` writes; read again while it runs."""
-    cores: Annotated[int, msgspec.Meta(ge=0)] = 1
+    cores: SetByUp[Annotated[int, msgspec.Meta(ge=0)]] = 1
     """Cores of its host. It has a process for each six of them. 0 means all that it may use."""
-    fetcher: str = ""
+    fetcher: SetByUp[str] = ""
     """Address of the fetcher, which gets the keys of identity providers; empty if there is none."""
+    request_quotas: dict[str, float] = {}
+    """Requests per second to AWS STS and AWS IAM, by the name of the quota; ``all`` sets those that are not named."""
 
 
 class CryptographyConfiguration(_Monitored, frozen=True, forbid_unknown_fields=True):
@@ -204,21 +213,21 @@ class CryptographyConfiguration(_Monitored, frozen=True, forbid_unknown_fields=T
     """Address of the authentication service on this host; read again while it runs."""
     remote_authentication: list[str] = []
     """Addresses of those on other hosts, the next of which takes over when one is away; read again while it runs."""
-    host: str = "127.0.0.1"
+    host: SetByUp[str] = "127.0.0.1"
     """Address to listen on."""
-    port: int = 7600
+    port: SetByUp[int] = 7600
     """Port to listen on."""
-    listener: int | None = None
+    listener: SetByUp[int | None] = None
     """File descriptor of an inherited listening socket; host and port are then only informative."""
-    tls_cert: str | None = None
+    tls_cert: SetByUp[str | None] = None
     """Certificate chain, PEM; read again while it runs. Without it the front end speaks plain HTTP."""
-    tls_key: str | None = None
+    tls_key: SetByUp[str | None] = None
     """Private key of the certificate, PEM without a passphrase; read again while it runs."""
-    request_quotas: dict[str, float] = {}
+    request_quotas: SetByUp[dict[str, float]] = {}
     """Requests per second for each account, by quota; ``all`` for quotas not named, inf for no limit."""
     front_ends: Annotated[int, msgspec.Meta(ge=1)] = 1
     """Number of hosts whose front ends share these quotas; each host allows its part of the rates."""
-    most_keys: Annotated[int, msgspec.Meta(ge=1)] = MOST_KEYS
+    most_keys: SetByUp[Annotated[int, msgspec.Meta(ge=1)]] = MOST_KEYS
     """Maximum number of keys of an account in each region, in any state; existing keys stay."""
     metrics_port: int | None = None
     """Port on the loopback address for Prometheus metrics; none by default."""
@@ -230,7 +239,7 @@ class CryptographyConfiguration(_Monitored, frozen=True, forbid_unknown_fields=T
     """Addresses at which other hosts tell the time, by the names of these hosts; read again while it runs."""
     link: str = ""
     """Address at which this host's link learns whether this front end can serve requests; read again while it runs."""
-    cores: Annotated[int, msgspec.Meta(ge=0)] = 1
+    cores: SetByUp[Annotated[int, msgspec.Meta(ge=0)]] = 1
     """Cores of its host. It has a process for each two of them. 0 means all that it may use."""
 
 
@@ -249,23 +258,23 @@ class StorageConfiguration(_Monitored, frozen=True, forbid_unknown_fields=True):
     """File with the access key id and the secret access key for the object store, on a line each."""
     object_store_region: str = "us-east-1"
     """Region that requests to the object store are signed for, and in which it makes buckets."""
-    object_store_folder: str | None = None
+    object_store_folder: SetByUp[str | None] = None
     """Where the object store has its files, if on this host. No objects are stored in the last 1 % of that disk."""
     remote_authentication: list[str] = []
     """Addresses of authentication services on other hosts; read again while it runs."""
-    host: str = "127.0.0.1"
+    host: SetByUp[str] = "127.0.0.1"
     """Address to listen on."""
-    port: int = 7680
+    port: SetByUp[int] = 7680
     """Port to listen on."""
-    listener: int | None = None
+    listener: SetByUp[int | None] = None
     """File descriptor of an inherited listening socket; host and port are then only informative."""
-    domain_name: str = "localhost"
+    domain_name: SetByUp[str] = "localhost"
     """Host name of the service; clients may write a bucket before it, as in ``BUCKET.localhost``."""
-    tls_cert: str | None = None
+    tls_cert: SetByUp[str | None] = None
     """Certificate chain, PEM; read again while it runs. Without it the service speaks plain HTTP."""
-    tls_key: str | None = None
+    tls_key: SetByUp[str | None] = None
     """Private key of the certificate, PEM without a passphrase; read again while it runs."""
-    request_quotas: dict[str, float] = {}
+    request_quotas: SetByUp[dict[str, float]] = {}
     """Requests per second to modules for each account, by quota; ``all`` for quotas not named, inf for no limit."""
     metrics_port: int | None = None
     """Port on the loopback address for Prometheus metrics; none by default."""
@@ -288,15 +297,15 @@ class IdentityConfiguration(_Monitored, frozen=True, forbid_unknown_fields=True)
     """Address of the authentication service on this host; read again while it runs."""
     remote_authentication: list[str] = []
     """Addresses of those on other hosts, the next of which takes over when one is away; read again while it runs."""
-    host: str = "127.0.0.1"
+    host: SetByUp[str] = "127.0.0.1"
     """Address to listen on."""
-    port: int = 7690
+    port: SetByUp[int] = 7690
     """Port to listen on."""
-    listener: int | None = None
+    listener: SetByUp[int | None] = None
     """File descriptor of an inherited listening socket; host and port are then only informative."""
-    tls_cert: str | None = None
+    tls_cert: SetByUp[str | None] = None
     """Certificate chain, PEM; read again while it runs. Without it the service speaks plain HTTP."""
-    tls_key: str | None = None
+    tls_key: SetByUp[str | None] = None
     """Private key of the certificate, PEM without a passphrase; read again while it runs. Not that of the front end."""
     metrics_port: int | None = None
     """Port on the loopback address for Prometheus metrics; none by default."""
@@ -304,6 +313,8 @@ class IdentityConfiguration(_Monitored, frozen=True, forbid_unknown_fields=True)
     """Whether members of the process's group may connect to ``monitoring``, or only this user."""
     hosts: str = ""
     """TOML file with the other hosts of the domain, which ``keystead host`` writes; read again while it runs."""
+    names: list[Annotated[str, msgspec.Meta(pattern=AUTHORITY_PATTERN)]] = []
+    """Each ``HOST`` or ``HOST:PORT`` in clients' URLs. Requests signed for another are refused; empty accepts all."""
 
 
 class FetcherConfiguration(_Monitored, frozen=True, forbid_unknown_fields=True):
@@ -355,15 +366,15 @@ class KeyStoresConfiguration(_Monitored, frozen=True, forbid_unknown_fields=True
     """Hexadecimal id of the domain whose modules it serves."""
     backing: str
     """TOML file with the backings of key stores, which has the fields of the two tables that follow."""
-    request_quotas: dict[str, float] = {}
+    request_quotas: SetByUp[dict[str, float]] = {}
     """Requests per second by quota, of which only ``CustomKeyStore`` counts here; the rates of AWS by default."""
     group_may_connect: bool = False
     """Whether members of the process's group may connect to its socket, or only this user."""
-    register: str = ""
+    register: SetByUp[str] = ""
     """``postgresql://`` URL of the database by which hosts share the key stores, sealed; one of the services works."""
     name: str = ""
     """Name of this service among those that share key stores; by default that of its host."""
-    authentication: str = ""
+    authentication: SetByUp[str] = ""
     """Address of the authentication service, which has the keys that encrypt key stores; empty for one of its own."""
     metrics_port: int | None = None
     """Port on the loopback address for Prometheus metrics; none by default."""
@@ -506,7 +517,7 @@ class HardwareSecurityModule(msgspec.Struct, frozen=True, forbid_unknown_fields=
     """Label of its token in the library."""
     pin_file: str
     """File with the PIN of the token's user. If the device refuses it, it is not tried again until the file changes."""
-    domain_keys: bool = False
+    domain_keys: SetByUp[bool] = False
     """Whether the domain keys are there too, and never in a process; fixed when the module is added."""
 
 
@@ -518,11 +529,11 @@ class DeviceConfiguration(HardwareSecurityModule, frozen=True, forbid_unknown_fi
     """Directory of its state; only this service may read it."""
     listen: str
     """Address for the security module, such as ``unix:run/device-1.sock``."""
-    domain_directory: str = ""
+    domain_directory: SetByUp[str] = ""
     """Where the domain's documents are published; needed for domain keys, which it gives to the domain's members."""
-    domain_file: str = ""
+    domain_file: SetByUp[str] = ""
     """File with the hexadecimal id of that domain, such as the module's ``pin``."""
     group_may_connect: bool = False
     """Whether members of the process's group may connect to its socket, or only this user."""
-    monitoring: str | None = None
+    monitoring: SetByUp[str | None] = None
     """Address at which it reports health and metrics, such as ``unix:run/device-1.monitoring.sock``."""

@@ -6,15 +6,16 @@ A configuration that is written again keeps what somebody has set there, where `
 from collections.abc import Sequence
 from os.path import relpath
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from keystead.errors import OperatorError
 from keystead.host import configuring, role_configuration, roles
-from keystead.host.configuration import dump, load
+from keystead.host.configuration import Configuration, dump, load
 from keystead.host.data_directory import DOMAIN, LOGS, OBJECT_STORE, OBJECT_STORE_KEY, REPOSITORY, RUN, Place
+from keystead.host.kept_settings import keep_edits
 from keystead.host.plan import IdentityEndpoint, Plan, Role, Storage
 from keystead.host.system import HostDisk
 from keystead.host.terminal import try_print_message
@@ -35,27 +36,6 @@ _PATHS: Final = configuring.Paths(
     partners=str(_PARTNERS),
 )
 """Everything is in the directory of a region, which is the working directory of its roles."""
-_WITHOUT_OPTION: Final = frozenset(
-    {
-        "audit_share",
-        "authorities",
-        "collector_authorities",
-        "collector_cert",
-        "front_ends",
-        "keep",
-        "longest_presigned_url",
-        "metrics_port",
-        "notify",
-        "notify_after",
-        "object_store_region",
-        "rotation_age",
-        "rotation_operations",
-        "rotation_settle",
-        "share",
-        "strict",
-    }
-)
-"""Fields of roles' configurations that ``keystead up`` leaves to people."""
 
 
 class Served(msgspec.Struct, frozen=True):
@@ -209,9 +189,9 @@ def _regions_of_keys(plan: Plan, regions: Sequence[Served]) -> list[role_configu
 
 def _role(name: str, kind: str, configuration: msgspec.Struct, place: Place, inherited: tuple[int, ...] = ()) -> Role:
     path = RUN / f"{name}.toml"
-    chosen = _chosen(place.directory / path, type(configuration))
+    configuration = _apply_edits(configuration, place.directory / path)
     # Replaced atomically: the running process reads it again and again.
-    HostDisk(place.directory / RUN).write(path.name, dump(replace(configuration, **chosen)).encode())
+    HostDisk(place.directory / RUN).write(path.name, dump(configuration).encode())
     return Role(
         name=role_name(name, place),
         arguments=("serve", kind, "--config", str(path)),
@@ -222,13 +202,13 @@ def _role(name: str, kind: str, configuration: msgspec.Struct, place: Place, inh
     )
 
 
-def _chosen(path: Path, kind: type[msgspec.Struct]) -> dict[str, Any]:
-    """Return what somebody has set in a role's configuration, for which ``keystead up`` has no option."""
+def _apply_edits(generated: Configuration, path: Path) -> Configuration:
+    """Return a new configuration with what somebody has set in the file of the last start."""
     if not path.exists():
-        return {}
+        return generated
     try:
-        former = load(path, kind)
+        former = load(path, type(generated))
     except OperatorError as error:  # keys must be usable even so
         try_print_message(f"{error.problem}; it was written again, without what you had set there")
-        return {}
-    return {name: getattr(former, name) for name in kind.__struct_fields__ if name in _WITHOUT_OPTION}
+        return generated
+    return keep_edits(generated, former)

@@ -1,16 +1,154 @@
 """``keystead up`` writes the configuration of its roles, and keeps what somebody has set there."""
 
+import shutil
+from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
+import msgspec
 import pytest
+from msgspec import inspect
 from msgspec.structs import replace
 
-from keystead.host.configuration import load
+from keystead.host import role_configuration, supervised
+from keystead.host.configuration import dump, load
+from keystead.host.configuring import Settings
 from keystead.host.data_directory import Place
-from keystead.host.plan import Plan
+from keystead.host.kept_settings import find_editable_fields
+from keystead.host.plan import IdentityEndpoint, Plan
 from keystead.host.role_configuration import CoordinatorConfiguration, DeviceConfiguration, ModuleConfiguration
 from keystead.host.roles import DEVICE_FILE
 from keystead.host.supervised import Served, coordinator_role, module_roles
+
+PLAIN = Plan(data="", known_as="localhost", listener=3, regions=(), account_id="")
+WITH_EVERY_OPTION = replace(
+    PLAIN,
+    known_as="keys.example",
+    host="192.0.2.1",
+    port=1,
+    cores=7,
+    tls_cert=Path("tls.pem"),
+    tls_key=Path("tls.key"),
+    request_quotas=("all=1",),
+    most_keys=1,
+    attestation_roots=(Path("root.pem"),),
+    key_stores=Path("key-stores.toml"),
+    audit_archives=("/archive",),
+    audit_keep=1,
+    events=True,
+    issuer_hosts=("issuer.example",),
+)
+ONLY_IN_PRODUCTION = {"strict", "name", "address"}
+TYPES = {
+    "module-1": ModuleConfiguration,
+    "module-2": ModuleConfiguration,
+    "device-1": DeviceConfiguration,
+    "coordinator": CoordinatorConfiguration,
+    "authentication": role_configuration.AuthenticationConfiguration,
+    "cryptography": role_configuration.CryptographyConfiguration,
+    "storage": role_configuration.StorageConfiguration,
+    "identity": role_configuration.IdentityConfiguration,
+    "fetcher": role_configuration.FetcherConfiguration,
+    "keystores": role_configuration.KeyStoresConfiguration,
+    "audit": role_configuration.AuditConfiguration,
+    "events": role_configuration.EventsConfiguration,
+    "metrics": role_configuration.MetricsConfiguration,
+}
+
+
+def write_all(plan: Plan, database: str | None = None) -> dict[str, Any]:
+    """Write the configuration of every role as a start does, and return it by role."""
+    served = Served(Place("eu-west-1", Path()), "ab" * 32, ("module-1", "module-2"), database)
+    for name in served.modules:
+        Path(name).mkdir(exist_ok=True)
+    Path("module-1", DEVICE_FILE).write_text('library = "a"\ntoken = "b"\npin_file = "c"\ndomain_keys = true\n')
+    Path("module-2", role_configuration.SLOT_NAME).touch()
+    for name in served.modules:
+        module_roles(name, plan, served.place)
+    coordinator_role(served)
+    supervised.authentication_role(plan, [served])
+    supervised.cryptography_role(plan, [served])
+    supervised.storage_role(plan, SimpleNamespace(port=2, listener=4, object_store_ports=(3,)), [served])
+    supervised.identity_role(plan, IdentityEndpoint(4, 5), served)
+    supervised.fetcher_role(plan, served)
+    supervised.key_stores_role(plan, Path("key-stores.toml"), served)
+    supervised.audit_role(plan, served)
+    supervised.events_role(served)
+    supervised.metrics_role(plan, 5, [served])
+    return {path.stem: load(path, TYPES[path.stem]) for path in Path("run").glob("*.toml")}
+
+
+def list_tables(configuration: Any) -> Iterator[Any]:
+    yield configuration
+    yield from getattr(configuration, "regions", ())
+
+
+def find_fields_with_values(configurations: dict[str, Any]) -> set[tuple[type, str]]:
+    """Return the fields that are required, or differ from their default in some configuration."""
+    found = set()
+    for table in (table for configuration in configurations.values() for table in list_tables(configuration)):
+        for field in msgspec.structs.fields(table):
+            default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
+            if getattr(table, field.name) != default:
+                found.add((type(table), field.name))
+    return found
+
+
+def make_other_value(kind: inspect.Type, value: Any) -> Any:
+    """Return a valid value of a field that differs from the given one."""
+    match kind:
+        case inspect.Metadata() | inspect.UnionType():
+            return make_other_value(kind.type if isinstance(kind, inspect.Metadata) else kind.types[0], value)
+        case inspect.BoolType() | inspect.FloatType():
+            return not value if isinstance(kind, inspect.BoolType) else 0.125
+        case inspect.IntType():
+            lowest = kind.ge or 0
+            return lowest if value != lowest else lowest + 1
+        case inspect.ListType():
+            return [make_other_value(kind.item_type, None)]
+        case inspect.DictType():
+            return {"edited": make_other_value(kind.value_type, None)}
+        case _:
+            return "edited"
+
+
+def edit_all(table: Any, untouched: set[tuple[type, str]]) -> Any:
+    """Return a configuration in which every field but some has another value."""
+    edits = {
+        field.name: make_other_value(field.type, getattr(table, field.name))
+        for field in inspect.type_info(type(table)).fields
+        if (type(table), field.name) not in untouched
+    }
+    if hasattr(table, "regions"):
+        edits["regions"] = [edit_all(region, untouched) for region in table.regions]
+    return replace(table, **edits)
+
+
+def test_the_tests_here_use_every_option() -> None:
+    """Add a new setting to WITH_EVERY_OPTION, and mark the fields that it sets as SetByUp."""
+    unused = {name for name, value in Settings().settings().items() if getattr(WITH_EVERY_OPTION, name) == value}
+    assert unused == ONLY_IN_PRODUCTION
+
+
+def test_every_field_that_up_does_not_set_survives_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    generated = write_all(WITH_EVERY_OPTION, "postgresql://db.example/keystead")
+    edited = {role: edit_all(found, find_fields_with_values(generated)) for role, found in generated.items()}
+    assert edited["cryptography"].regions[0].standby_seconds == 0
+    for role, configuration in edited.items():
+        Path("run", f"{role}.toml").write_text(dump(configuration))
+    assert write_all(WITH_EVERY_OPTION, "postgresql://db.example/keystead") == edited
+
+
+def test_no_option_outlasts_the_start_that_had_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    generated = write_all(WITH_EVERY_OPTION, "postgresql://db.example/keystead")
+    kept = {(kind, name) for kind, name in find_fields_with_values(generated) if name in find_editable_fields(kind)}
+    assert kept == set(), "mark these fields as SetByUp"
+    restarted = write_all(PLAIN)
+    shutil.rmtree("run")
+    assert restarted == write_all(PLAIN)
 
 
 def test_what_was_set_by_hand_stays(
