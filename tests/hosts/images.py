@@ -20,7 +20,7 @@ NEWER_POSTGRESQL = "/opt/postgresql"
 _KEPT = REPOSITORY / "build" / "hosts"
 """Has the packages and the last disk, because to install them takes a minute."""
 _INSTALLED = ("LICENSE", "NOTICE", "README.md", "pyproject.toml", ".ci", "deploy", "requirements", "src")
-_LOCKS = ("run", "build", "hsm", "storage", "patroni")
+_LOCKS = ("run", "build", "hsm", "s3", "storage", "patroni")
 _PIP = "[global]\nno-index = true\nfind-links = /opt/packages\n"
 _RELEASE = f"""
 rm -r /opt/keystead-*
@@ -32,10 +32,12 @@ tar -xf /program.tar.xz -C /opt/keystead/lib/python*/site-packages
 {{ echo '#!/opt/keystead/bin/python'; cat /opt/keystead/lib/python*/site-packages/keystead/__main__.py; }} |
     install /dev/stdin /opt/keystead/bin/keystead
 ln -sf /opt/keystead/bin/keystead /usr/local/bin/
+tar -xf /units.tar.xz -C /opt/keystead/lib/python*/site-packages/keystead --one-top-level=units  # as in a wheel
 tar -xf /units.tar.xz -C /etc/systemd/system
 mv /etc/systemd/system/keystead.sysusers.conf /usr/lib/sysusers.d/keystead.conf
 mv /etc/systemd/system/keystead.tmpfiles.conf /usr/lib/tmpfiles.d/keystead.conf
 systemd-sysusers
+chmod 0700 /root  # as on Debian
 """
 """It has the same locks as this version."""
 

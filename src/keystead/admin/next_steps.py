@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 
 from keystead.admin.console import command
+from keystead.core.domain.installation import InstallationStage
 from keystead.core.protocols.coordination import ModuleStatus, RotationStatus, Status
 from keystead.core.protocols.monitoring import Report
 from keystead.errors import RepositoryError
@@ -86,8 +87,13 @@ def _waiting_change(domain: Status, data: Path) -> Problem:
     awaited = [one for one in domain.modules if one.waited_for]
     names = ", ".join(_name(one) for one in awaited) or "members"
     step = f"see why: {command('domain', 'status', data=data)}"
-    if lost := [word for one in awaited if one.name and not one.reachable for word in ("--lost", one.name)]:
-        step += f"; if they are lost for good, first: {command('domain', 'request', 'abandon', *lost, data=data)}"
+    # All members must release the token, also those that it removes and for which its installation does not wait.
+    unreachable = [module.name for module in domain.modules if module.name and not module.reachable]
+    can_be_abandoned = domain.stage != InstallationStage.SPREADING.name.lower()
+    if can_be_abandoned and not all(module.reachable for module in awaited):
+        lost = [word for name in unreachable for word in ("--lost", name)]
+        abandon = command("domain", "request", "abandon", *lost, data=data)
+        step += f"; if {', '.join(unreachable)} will never run again, first: {abandon}"
     return Problem(f"a change of the domain waits for {names}", step)
 
 
@@ -120,11 +126,20 @@ def _name(module: ModuleStatus) -> str:
 
 
 def _problems_of_hosts(away: Collection[str], data: Path) -> Iterator[Problem]:
-    for host in away:
-        lost = command("domain", "request", "remove-host", "--lost", host, data=data)
+    if not away:
+        return
+    # One request for all of them: that for a single host would wait for the others.
+    names = sorted(away)
+    lost = command("domain", "request", "remove-host", "--lost", *names, data=data)
+    if len(names) == 1:
         yield Problem(
-            f"{host} is not connected",
+            f"{names[0]} is not connected",
             f"start it, or see docs/how-to/join-hosts.md if it has moved; if it is lost for good: {lost}",
+        )
+    else:
+        yield Problem(
+            f"{', '.join(names)} are not connected",
+            f"start them, or see docs/how-to/join-hosts.md if they have moved; if all are permanently lost: {lost}",
         )
 
 

@@ -71,7 +71,7 @@ def gather_signatures(
     signed = requests.read_signers(view, found)
     target = output or files.beside(request, files.APPROVED)
     if signed.is_quorum:
-        files.write_new(target, change_request.APPROVED_CODEC.encode(found))
+        files.write_output(target, change_request.APPROVED_CODEC.encode(found))
     if as_json:
         show_json(gathered_report(view.state, signed, target))
     requests.print_signers(view.state, signed)

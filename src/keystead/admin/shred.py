@@ -52,7 +52,7 @@ def gather_receipt(data: Path, key_id: str, key: Path | None, output: Path | Non
     signature = operator.sign(receipts.NAMESPACE, sha256(record.head))
     question = SignReceipt(record.head, record.tokens, operator_id(operator.public), signature)
     body, signatures = _common_body(_signatures(view.state, question, HostPeers(Path())))
-    files.write_new(target, receipts.encode_receipt(body, signatures))
+    files.write_output(target, receipts.encode_receipt(body, signatures))
     if as_json:
         show_json({"receipt": str(target), "signed_by": sorted(signature.member.hex() for signature in signatures)})
     print_message(f"signed by {len(signatures)} members: {target}")

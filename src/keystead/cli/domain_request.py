@@ -134,17 +134,26 @@ def add_host(
 @app.command("remove-host")
 def remove_host(
     context: typer.Context,
-    name: Annotated[str, typer.Argument(help="Name of the host.")],
+    name: Annotated[list[str], typer.Argument(help="Name of the host. Name all hosts that are lost in one request.")],
     *,
     lost: Annotated[
-        bool, typer.Option("--lost", help="Declare that it is destroyed, and will never install anything again.")
+        bool, typer.Option("--lost", help="Declare that they are destroyed, and will never install anything again.")
     ] = False,
+    also: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME",
+            help="A module or service that runs there but belongs to no known host, by name or the first digits of "
+            "its id. Can be repeated.",
+        ),
+    ] = None,
     lose_keys: LoseKeys = False,
 ) -> None:
-    """Remove a host: its security modules, and the operators of its services."""
-    from keystead.admin.domain.changes import host_removal_change
+    """Remove hosts: their security modules, and the operators of their services."""
+    from keystead.admin.domain.requests import request_host_removal
 
-    _request(context, lambda state, _: host_removal_change(state, name, lost=lost, loses_keys=lose_keys))
+    source, chosen = context.obj
+    raise typer.Exit(request_host_removal(source, name, also or [], chosen, lost=lost, loses_keys=lose_keys))
 
 
 @app.command("remove-module")
@@ -284,8 +293,7 @@ def abandon(
         list[str] | None,
         typer.Option(
             "--lost",
-            help="A module that is destroyed and will never install anything again. Give the whole id of one that the "
-            "change would add. Can be repeated.",
+            help="A module that is destroyed and will never install anything again. Can be repeated.",
         ),
     ] = None,
     token: Annotated[

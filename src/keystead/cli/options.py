@@ -1,5 +1,6 @@
 """Options that commands of several groups take."""
 
+import os
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -15,7 +16,9 @@ def _of_this_host(context: typer.Context, data: Path) -> Path:
     """Return the data directory: if none is named and there is none here, that of the production host."""
     source = context.get_parameter_source("data")
     is_chosen = source is None or source.name != "DEFAULT"
-    return data if is_chosen or data.exists() or not (STATE / INSTALLATION).exists() else STATE
+    # Path.exists would raise if this user may not search the working directory, as after runuser in root's home.
+    is_here = os.path.exists(data)  # noqa: PTH110
+    return data if is_chosen or is_here or not (STATE / INSTALLATION).exists() else STATE
 
 
 Data = Annotated[

@@ -4,6 +4,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from keystead.admin.next_steps import problems, problems_of_roles
 from keystead.core.protocols.coordination import ModuleStatus, Status
@@ -63,6 +64,28 @@ def test_a_lost_host_is_one_problem() -> None:
     lost = module("host-b-module-1", reachable=False)
     (told,) = problems(WORKING, domain(module("host-a-module-1"), lost), DATA, SEPARATED, ["host-b"])
     assert "keystead domain request --data data remove-host --lost host-b" in told.next_step
+
+
+def test_several_lost_hosts_are_removed_by_one_request() -> None:
+    """A request for one of them would wait for the other."""
+    (told,) = problems(WORKING, domain(module("host-a-module-1")), DATA, SEPARATED, ["host-c", "host-b"])
+    assert told.next_step.endswith("remove-host --lost host-b host-c")
+
+
+def test_abandoning_names_the_lost_modules_that_the_change_does_not_wait_for() -> None:
+    """Their releases would be needed too."""
+    awaited = ModuleStatus(ModuleId(bytes(16)), "host-b-module-1", reachable=False, waited_for=True)
+    waiting = domain(module("host-a-module-1"), awaited, module("host-c-module-1", reachable=False), in_flight=3)
+    _, told = problems(WORKING, waiting, DATA, SEPARATED, ["host-b", "host-c"])
+    assert told.next_step.endswith("abandon --lost host-b-module-1 --lost host-c-module-1")
+
+
+def test_abandoning_is_not_advised_once_all_have_promised() -> None:
+    """The coordinator would deny it."""
+    awaited = ModuleStatus(ModuleId(bytes(16)), "host-b-module-1", reachable=False, waited_for=True)
+    spreading = replace(domain(awaited, in_flight=3), stage="spreading")
+    _, told = problems(WORKING, spreading, DATA, SEPARATED, ["host-b"])
+    assert "abandon" not in told.next_step
 
 
 def test_a_change_is_told_with_whom_it_waits_for() -> None:

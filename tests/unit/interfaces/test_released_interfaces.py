@@ -47,6 +47,7 @@ def narrowed(released: Mapping[str, Parts], today: Mapping[str, Parts]) -> Itera
 
 def accepts(now: str, then: str) -> bool:
     """Return whether everything that was accepted still is."""
+    now = now.replace("several values", "a value, several values")
     kinds = [set(re.findall(r"'\w+'|[\w\[\]]+", text)) - {"required", "Literal["} for text in (then, now)]
     return kinds[0] <= kinds[1] and ("required" in then or "required" not in now)
 
@@ -97,5 +98,6 @@ def test_what_is_added_breaks_nothing() -> None:
     changed["commands"]["keystead new"] = {"<what>": "a value, required"}
     changed["commands"]["keystead up"]["--new"] = "a value"
     changed["configuration"]["module"]["root_slot"] = "Literal['another', 'file', 'memory', 'pkcs11']"
+    changed["commands"]["keystead identify"]["<address>"] = "several values, required"
     changed["configuration"]["module"]["pin"] = "str | None"
     assert broken(TODAY, changed) == []

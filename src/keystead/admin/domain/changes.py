@@ -17,14 +17,10 @@ from keystead.core.domain.placement import Attributes, Party
 from keystead.core.domain.state import DomainState, MemberRole, Operator, Permission
 from keystead.core.text import decode_text, find_lookalike
 from keystead.errors import ForbiddenError, FormatError, NotFoundError
-from keystead.host import roles
-from keystead.host.operators import PERMISSIONS
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.openssh import OperatorPublic
 
 _ID: Final = re.compile(r"[0-9a-f]{32}")
-_SERVICES: Final = PERMISSIONS.keys() - {roles.LINK}
-"""Those of a host that are operators, beside its link."""
 _PUBLIC_KEY: Final = "name an OpenSSH public key file (.pub)"
 
 
@@ -48,51 +44,14 @@ def module_id(state: DomainState, name: str) -> bytes:
 def removal_change(
     state: DomainState, name: str, *, lost: bool, loses_keys: bool = False
 ) -> change_request.RemoveMember:
-    """Remove a member, which may be ``lost``; raises ForbiddenError as ``_check_hsm_keys`` does."""
+    """Remove a member, which may be ``lost``; raises ForbiddenError as ``check_hsm_keys`` does."""
     leaving = module_id(state, name)
     if lost:
-        _check_hsm_keys(state, (leaving,), loses_keys=loses_keys)
+        check_hsm_keys(state, (leaving,), loses_keys=loses_keys)
     return change_request.RemoveMember(leaving, lost)
 
 
-def _modules_of(state: DomainState, host: str) -> tuple[bytes, ...]:
-    return tuple(sorted(one.id for one in state.members if one.name.startswith(f"{host}-module-")))
-
-
-def host_removal_change(
-    state: DomainState, host: str, *, lost: bool, loses_keys: bool = False
-) -> change_request.RemoveHost:
-    """Remove the modules of a host and the operators of its services, which may be ``lost``.
-
-    Services of the first host have no name before theirs. Raises ForbiddenError as ``_check_hsm_keys`` does.
-    """
-    hosts = _hosts(state)
-    if host not in hosts:
-        raise FormatError(f"there is no host {host!r}; the hosts are {', '.join(sorted(hosts)) or 'not joined'}")
-    members, services = _modules_of(state, host), {host, *(f"{hosts[host]}{role}" for role in _SERVICES)}
-    if lost:
-        _check_hsm_keys(state, members, loses_keys=loses_keys)
-    return change_request.RemoveHost(
-        members, tuple(sorted(one.id for one in state.operators if one.name in services)), lost and bool(members)
-    )
-
-
-def _hosts(state: DomainState) -> dict[str, str]:
-    """Return the hosts, each with what precedes the names of its services. After a recovery, some have no modules.
-
-    A link can also join single roles, which have names of their own. So the first host is known by its modules, or by
-    being the only one that the services without a host's name can belong to.
-    """
-    names = {one.name for one in state.operators}
-    links = {one.name for one in state.operators_with(Permission.LINK).values()}
-    joined = {one for one in links if f"{one}-{roles.AUTHENTICATION}" in names}
-    with_modules = {one for one in links - joined if _modules_of(state, one)}
-    is_orphaned = roles.AUTHENTICATION in names and not any(one.name.startswith("module-") for one in state.members)
-    first = with_modules or (links - joined if is_orphaned else set())
-    return {one: f"{one}-" for one in joined | with_modules} | (dict.fromkeys(first, "") if len(first) == 1 else {})
-
-
-def _check_hsm_keys(state: DomainState, leaving: Collection[bytes], *, loses_keys: bool) -> None:
+def check_hsm_keys(state: DomainState, leaving: Collection[bytes], *, loses_keys: bool) -> None:
     """Raise ForbiddenError if customers' keys would be lost with these members, and nobody has accepted that."""
     if may_lose_hsm_keys(state, leaving) and not loses_keys:
         raise ForbiddenError(
@@ -177,11 +136,11 @@ def drop_change(
 ) -> change_request.DropDomainKey:
     """Drop a domain key. Every active member must offer a new key, unless it is parked and leaves the domain.
 
-    Raises ForbiddenError as ``_check_hsm_keys`` does.
+    Raises ForbiddenError as ``check_hsm_keys`` does.
     """
     parked = frozenset(module_id(state, name) for name in park)
     if parked:
-        _check_hsm_keys(state, parked, loses_keys=loses_keys)
+        check_hsm_keys(state, parked, loses_keys=loses_keys)
     dropping = domain_key(state, key)
     offers = peers.offers(dropping)
     for member in state.members:
@@ -198,14 +157,26 @@ def abandon_change(
 ) -> change_request.Abandon:
     """Abandon the domain token with this hexadecimal hash, by default the one that is being installed.
 
-    A lost module that this token would add is not in the state yet, and named by its whole id.
+    A lost module that this token would add is not in the state yet, so the coordinator is asked for its id.
     """
     try:
         successor = peers.in_flight() if token is None else bytes.fromhex(token)
     except ValueError:
         raise FormatError(f"{token!r} is not a hash") from None
-    ids = {bytes.fromhex(name) if _ID.fullmatch(name) else module_id(state, name) for name in lost}
+    ids = {_find_lost_module(state, peers, name) for name in lost}
     return change_request.Abandon(successor, tuple(sorted(ids)))
+
+
+def _find_lost_module(state: DomainState, peers: HostPeers, name: str) -> bytes:
+    if _ID.fullmatch(name):
+        return bytes.fromhex(name)
+    try:
+        return module_id(state, name)
+    except FormatError:
+        joining = peers.find_modules(name)
+        if len(joining) != 1:
+            raise
+        return joining[0]
 
 
 def discard_change(peers: HostPeers, keys: Sequence[str]) -> change_request.DiscardDamaged:

@@ -46,7 +46,7 @@ def read_signatures(paths: Sequence[Path]) -> tuple[OperatorSignature, ...]:
 
 def write_signature(path: Path, signature: bytes) -> None:
     """Write a signature in the format of ``ssh-keygen -Y sign``; raises OperatorError if the file exists."""
-    write_new(path, armor(signature).encode())
+    write_output(path, armor(signature).encode())
 
 
 def write_secret(path: Path, content: bytes) -> None:
@@ -54,16 +54,19 @@ def write_secret(path: Path, content: bytes) -> None:
     write_new(folders.private(path.parent) / path.name, content, _SECRET)
 
 
-def write_new(path: Path, content: bytes, mode: int = _PUBLIC) -> None:
-    """Write a new file; raises OperatorError if it exists."""
+def write_output(path: Path, content: bytes) -> None:
+    """Write a new file for a command that has the option ``--output``; raises OperatorError if the file exists."""
+    write_new(path, content, advice="name another file with --output")
+
+
+def write_new(path: Path, content: bytes, mode: int = _PUBLIC, advice: str = "name another file") -> None:
+    """Write a new file; raises OperatorError with the advice if it exists or cannot be written."""
     try:
         folders.write_new(path, content, mode)
     except FileExistsError:
-        raise ForbiddenError(
-            f"there is already a file {path}", "remove it, or name another file with --output"
-        ) from None
+        raise ForbiddenError(f"there is already a file {path}", f"remove it, or {advice}") from None
     except OSError as error:
-        raise OperatorError(f"cannot write {path}: {error.strerror}", "name another file with --output") from None
+        raise OperatorError(f"cannot write {path}: {error.strerror}", advice) from None
 
 
 def beside(path: Path, suffix: str) -> Path:

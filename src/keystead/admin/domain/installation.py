@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Sequence
 from pathlib import Path
 
-from keystead.admin.domain import documents, files, peers, signing
+from keystead.admin.domain import documents, files, host_removal, peers, signing
 from keystead.core.domain import change_request, state, succession
 from keystead.core.protocols.coordination import InstalledVersion, sign_submission
 from keystead.core.protocols.module_session.messages import Propose, Proposed, expected
@@ -44,12 +44,15 @@ def install(
     data: Path, approved: change_request.ApprovedRequest, key: OperatorKey, module: str | None, *, as_json: bool
 ) -> int:
     """Install an approved request and print the result. Changes the working directory."""
+    change = change_request.CODEC.decode(approved.request).change
+    if host_removal.declares_members_lost(change):
+        view = documents.read_domain(documents.DomainSource(data=data))
+        host_removal.check_remaining_members(view, change, data, host_removal.RECONNECT_TIMEOUT_SECONDS)
     documents.enter(data.resolve())
     network, coordinator = UnixNetwork(), roles.address(roles.COORDINATOR)
     encoded = change_request.APPROVED_CODEC.encode(approved)
     report: dict[str, object]
     try:
-        change = change_request.CODEC.decode(approved.request).change
         if isinstance(change, change_request.DiscardDamaged):
             asyncio.run(coordinator_client.discard(network, coordinator, encoded))
             report = {"discarded": [damaged.key for damaged in change.keys]}

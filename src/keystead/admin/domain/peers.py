@@ -97,6 +97,11 @@ class HostPeers:
             raise FormatError("nothing is being installed")
         return found.in_flight_hash
 
+    def find_modules(self, name: str) -> list[bytes]:
+        """Return the ids of the modules with this name, also of those that the token being installed adds."""
+        found = asyncio.run(coordinator_client.status(unix.UnixNetwork(), self._reachable(address_of(COORDINATOR))))
+        return [module.module for module in found.modules if module.name == name]
+
     def _answer(self, address: str, request: messages.Request, kind: type[T]) -> T:
         if address.startswith(_CARRIED):
             answer = messages.decode_reply(read(Path(address.removeprefix(_CARRIED)))).answer

@@ -7,15 +7,17 @@ from typing import TypeAlias
 import msgspec
 
 from keystead.admin.console import command, date, duration, plain_console
-from keystead.admin.domain import documents, files, installation, peers, signing
+from keystead.admin.domain import documents, files, host_removal, installation, peers, signing
 from keystead.core.domain import approval, change_request, rule_text
 from keystead.core.domain.change_preview import ChangePreview, Section, describe_member, kind_label, preview_change
 from keystead.core.domain.comparison import Comparison, document_fingerprint
+from keystead.core.domain.hosts import NO_HISTORY
 from keystead.core.domain.state import DomainState, MemberRole, operator_id
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, PeerUnavailable, Refusal, UnreachableError
-from keystead.host.system import HostClock
+from keystead.host.data_directory import DOMAIN
+from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import Exit, confirm, error_kind, print_message, show_json
-from keystead.persistence.domain_directory import DomainDirectory
+from keystead.persistence.domain_directory import DomainDirectory, format_level
 from keystead.primitives.randomness import SystemRandomness
 
 _NONCE = 16
@@ -86,6 +88,27 @@ def request_change(source: documents.DomainSource, make_change: MakeChange, opti
     return write_request(source, view, change, options)
 
 
+def request_host_removal(
+    source: documents.DomainSource,
+    names: Sequence[str],
+    also: Sequence[str],
+    options: RequestOptions,
+    *,
+    lost: bool,
+    loses_keys: bool,
+) -> int:
+    """Write one request that removes some hosts, or sign and install it at once."""
+    view = documents.read_domain(source)
+    history = host_removal.read_host_history(view)
+    try:
+        removal = host_removal.build_host_removal(view.state, history, names, also, lost=lost, loses_keys=loses_keys)
+    except FormatError as error:
+        raise NotFoundError(str(error), "keystead domain show lists names and ids") from None
+    level = format_level(HostDisk(source.directory or source.data / DOMAIN, public=True))
+    host_removal.require_format_level(view.state, removal, level, source.data)
+    return write_request(source, view, removal, options)
+
+
 def request_member(
     source: documents.DomainSource, name: str, address: str, role: MemberRole, options: RequestOptions
 ) -> int:
@@ -122,11 +145,16 @@ def write_request(
     report = request_report(view.state, request, found)
     name = f"{view.state.version + 1}-{kind_label(request.kind)}{files.REQUEST}"
     target = options.output or options.folder / name
-    files.write_new(target, encoded)
+    files.write_output(target, encoded)
     if options.as_json:
         show_json({"request": str(target), "changes": report})
     else:
         print_request(report)
+    if source.directory is None and host_removal.declares_members_lost(change):
+        try:  # before a quorum spends its time on signing
+            host_removal.check_remaining_members(view, change, source.data, timeout_seconds=0)
+        except UnreachableError as error:
+            print_message(error.problem, error.next_step)
     print_message(f"written: {target}; next: {command('operator', 'sign', target, '--key', 'FILE')}")
     return Exit.DONE
 
@@ -185,8 +213,10 @@ def read_difference(view: DomainDirectory, request: change_request.ChangeRequest
             f"the request is not for version {view.state.version} of the domain",
             "copy the domain directory again, or write a new request if the domain has changed",
         )
+    removes_hosts = isinstance(request.change, change_request.RemoveHost)
     try:
-        return preview_change(view.state, request)
+        history = host_removal.read_host_history(view) if removes_hosts else NO_HISTORY
+        return preview_change(view.state, request, history)
     except Refusal as refusal:
         raise ForbiddenError(f"modules will refuse this request: {refusal}", "write another request") from None
 

@@ -258,7 +258,7 @@ def _lock(data: Path) -> IO[bytes]:
 
 def _write(output: Path, answer: Answer, request: Sequence[str], *, as_json: bool) -> None:
     """Write an answer of the member to a file, in the format that modules use on sockets."""
-    files.write_new(output, encode_reply(GREETING_CALL, answer))
+    files.write_output(output, encode_reply(GREETING_CALL, answer))
     if as_json:
         fingerprint = {"fingerprint": answer.fingerprint} if isinstance(answer, PublicIdentity) else {}
         show_json({"written": str(output), **fingerprint})

@@ -11,6 +11,7 @@ import msgspec
 from keystead.core.domain import change_request
 from keystead.core.domain.changes import may_lose_hsm_keys, new_domain_key_id
 from keystead.core.domain.comparison import Comparison, comparisons, operator_fingerprint
+from keystead.core.domain.hosts import NO_HISTORY, HostHistory, find_unassigned
 from keystead.core.domain.quorum import RequestKind, fewest_signers, indispensable
 from keystead.core.domain.rule_text import format_rule, operator_label
 from keystead.core.domain.state import (
@@ -93,12 +94,14 @@ def kind_label(kind: RequestKind) -> str:
     return kind.name.lower().replace("_", "-")
 
 
-def preview_change(before: DomainState, request: change_request.ChangeRequest) -> ChangePreview:
-    """Describe what a request changes in a state.
+def preview_change(
+    before: DomainState, request: change_request.ChangeRequest, history: HostHistory = NO_HISTORY
+) -> ChangePreview:
+    """Describe what a request changes in a state; ``history`` matters only for the removal of hosts.
 
     Raises what ``succession.apply`` raises if the request does not apply to the state.
     """
-    warnings = tuple(_warnings(before, request.change))
+    warnings = (*_warnings(before, request.change), *_warn_of_unassigned(before, request.change, history))
     what = _summary(before, request.change)
     if isinstance(request.change, change_request.WITHOUT_TOKEN):
         return ChangePreview(what, (), warnings, ())
@@ -304,6 +307,22 @@ def _warnings(before: DomainState, change: change_request.DomainChange) -> Itera
     found = _FURTHER_WARNINGS.get(type(change))
     if found is not None:
         yield from found(before, change)
+
+
+def _warn_of_unassigned(
+    before: DomainState, change: change_request.DomainChange, history: HostHistory
+) -> Iterator[str]:
+    """Yield a warning if hosts are removed, and something stays that may run on one of them."""
+    if not isinstance(change, change_request.RemoveHost) or not before.operators_with(Permission.LINK):
+        return
+    leaving = {*change.members, *change.operators}
+    staying = [part for part in find_unassigned(before, history) if part.id not in leaving]
+    if staying:
+        names = ", ".join(f"{part.name} ({short_id(part.id)})" for part in staying)
+        yield (
+            f"these belong to no known host, and stay in the domain: {names}. If one of them runs on a host that is "
+            "removed, name it with --also, or remove it afterwards"
+        )
 
 
 def _loss_warnings(_: DomainState, change: change_request.DiscardDamaged) -> Iterator[str]:

@@ -19,6 +19,8 @@ from keystead.primitives.openssh import OperatorKey, is_over_sha512
 
 NAMESPACE: Final = "keystead.change-request.v1"
 PURPOSE: Final = "keystead change request"
+MAX_OPERATORS_OF_ONE_HOST: Final = 8
+"""Below format level 4, this is also the limit of a request that removes several hosts."""
 
 
 class AddDomainKey(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.ADD_DOMAIN_KEY)):
@@ -153,7 +155,7 @@ class AddHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.
     """Add a host: its security modules, and the operators of its services, with one approval."""
 
     member: Member
-    operators: Annotated[tuple[Operator, ...], Meta(min_length=1, max_length=8)]
+    operators: Annotated[tuple[Operator, ...], Meta(min_length=1, max_length=MAX_OPERATORS_OF_ONE_HOST)]
     """Sorted by id. None of them may govern the domain."""
     further: Annotated[tuple[Member, ...], Meta(max_length=63)] = ()
     """The host's other modules, sorted by id. Left out if there are none (``shorten_host``)."""
@@ -180,14 +182,14 @@ def shorten_host(written: list[Any]) -> None:
 
 
 class RemoveHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.REMOVE_HOST)):
-    """Remove a host: its security modules, and the operators of its services permanently, with one approval.
+    """Remove hosts: their security modules, and the operators of their services permanently, with one approval.
 
     Routine rules that name these operators do without them.
     """
 
     members: Annotated[tuple[Bytes16, ...], Meta(max_length=64)]
     """Sorted. There are none if they have left before, as by a recovery."""
-    operators: Annotated[tuple[Bytes16, ...], Meta(max_length=8)]
+    operators: Annotated[tuple[Bytes16, ...], Meta(max_length=64)]
     """Sorted."""
     lost: bool = False
     """Whether the quorum declares that the modules are destroyed and will never run again."""
@@ -303,6 +305,8 @@ def format_level(approved: ApprovedRequest) -> int:
     Everybody who follows the domain does, since domain tokens contain the request.
     """
     change = CODEC.decode(approved.request).change
+    if isinstance(change, RemoveHost) and len(change.operators) > MAX_OPERATORS_OF_ONE_HOST:
+        return 4
     listed = change.operators if isinstance(change, AddHost) else []
     listed = [change.operator] if isinstance(change, AddOperator) else listed
     granted = {permission for operator in listed for permission in operator.permissions}

@@ -108,7 +108,9 @@ class RequestHandler:
         )
 
     def _module(self, module: ModuleId, installer: Installer | None) -> coordination.ModuleStatus:
-        member = self._coordinator.ledger.newest[0].member(module)
+        ledger = self._coordinator.ledger
+        # One that the token in flight removes is still a member, and its release is needed to abandon that token.
+        member = ledger.newest[0].member(module) or ledger.installed[0].member(module)
         name = "" if member is None else member.name
         if installer is None or installer.greeting is None:
             found = coordination.ModuleStatus(module, name, reachable=False, trouble="the module was never reachable")

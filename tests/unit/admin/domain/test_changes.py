@@ -10,18 +10,15 @@ from keystead.admin.domain.changes import (
     discard_change,
     domain_key,
     drop_change,
-    host_removal_change,
     recover_change,
     removal_change,
 )
 from keystead.admin.domain.peers import HostPeers
-from keystead.core.domain.change_request import Abandon, ChangeRequest, DamagedKey, DropDomainKey
-from keystead.core.domain.quorum import RequestKind, RoutineRule, Rules, operators_named
-from keystead.core.domain.state import DEVICE_KEY, DomainState, Fate, Member, MemberRole, Permission, SlotKind
-from keystead.core.domain.succession import apply
+from keystead.core.domain.change_request import Abandon, DamagedKey, DropDomainKey
+from keystead.core.domain.state import DEVICE_KEY, DomainState, Fate, Member, MemberRole, SlotKind
 from keystead.errors import ForbiddenError, FormatError
 from tests.simulators.modules import ModuleDomain
-from tests.simulators.parties import Parties, k_of, member, person
+from tests.simulators.parties import member
 
 
 class DomainPeers(HostPeers):
@@ -53,6 +50,10 @@ class DomainPeers(HostPeers):
     def damage(self, key: str) -> DamagedKey:
         """Return a damaged key, given by the last digits of its id."""
         return DamagedKey(f"arn:aws:kms:eu-central-1:111122223333:key/11111111-1111-8111-8111-{key:0>12}", (1,))
+
+    def find_modules(self, name: str) -> list[bytes]:
+        """Return the id of the module that the token in flight adds, if it has this name."""
+        return [b"\xab" * 16] if name == "newcomer" else []
 
     def in_flight(self) -> bytes:
         """Return a hash."""
@@ -151,6 +152,7 @@ def test_what_is_abandoned_is_the_token_in_flight_or_the_named_one(domain: Modul
     asked = abandon_change(state, peers, "ab" * 32, [second.name, first.name, first.id.hex()])
     assert asked == Abandon(b"\xab" * 32, (first.id, second.id))
     assert abandon_change(state, peers, None, ["ab" * 16]) == Abandon(bytes(32), (b"\xab" * 16,)), "a newcomer"
+    assert abandon_change(state, peers, None, ["newcomer"]).lost == (b"\xab" * 16,)
     with pytest.raises(FormatError, match="not a hash"):
         abandon_change(state, peers, "a token", [])
     with pytest.raises(FormatError, match="no module"):
@@ -175,57 +177,3 @@ def test_damaged_keys_are_named_once_and_in_order(domain: ModuleDomain) -> None:
     """The order on the command line does not matter."""
     found = discard_change(DomainPeers(domain), ["2", "1", "2"])
     assert [one.key_id[-1] for one in found.keys] == ["1", "2"]
-
-
-def with_hosts() -> DomainState:
-    """Return a domain of three hosts, the first of which founded it: its services have plain names.
-
-    A fourth one has only a link.
-    """
-    services = ("coordinator", "authentication", "cryptography")
-    named = {"host-a": services, "host-b": [f"host-b-{one}" for one in services], "host-c": ["host-c-authentication"]}
-    people = [person("ada"), person("gateway", Permission.LINK)]
-    coordinator = person("coordinator", Permission.GOVERN, Permission.CARRY)
-    for host, names in named.items():
-        people.append(person(host, Permission.LINK))
-        people += [person(one, Permission.SERVE) for one in names if one != "coordinator"]
-    routine = RoutineRule(RequestKind.ADD_DOMAIN_KEY, k_of(1, people[0], coordinator))
-    modules = [f"{host}-module-1" for host in named] + ["host-a-module-2"]
-    return Parties([*people, coordinator], modules, Rules(k_of(1, people[0]), (routine,))).state
-
-
-@pytest.mark.parametrize(("host", "modules", "services"), [("host-a", 2, 4), ("host-b", 1, 4), ("host-c", 1, 2)])
-def test_a_host_leaves_with_all_that_it_has(host: str, modules: int, services: int) -> None:
-    """One request, whoever it was. What names its coordinator in the rules does without it."""
-    state = with_hosts()
-    removal = host_removal_change(state, host, lost=False)
-    assert (len(removal.members), len(removal.operators)) == (modules, services)
-    after = apply(state, ChangeRequest(state.domain, state.domain, removal, 0, bytes(16)), {})
-    assert not [one.name for one in (*after.members, *after.operators) if one.name.startswith(host)]
-    assert len(list(operators_named(after.rules.routine[0].rule))) == (1 if host == "host-a" else 2)
-
-
-@pytest.mark.parametrize(("host", "services"), [("host-a", 4), ("host-b", 4)])
-def test_the_services_of_a_host_leave_after_its_modules(host: str, services: int) -> None:
-    """As after a recovery on another host."""
-    state = with_hosts()
-    state = msgspec.structs.replace(
-        state,
-        members=tuple(one for one in state.members if one.name.startswith("host-c")),
-        operators=tuple(one for one in state.operators if one.name != "gateway"),
-    )
-    removal = host_removal_change(state, host, lost=True)
-    assert (removal.members, len(removal.operators), removal.lost) == ((), services, False)
-
-
-def test_the_first_host_is_not_guessed() -> None:
-    """Without its modules, it looks like a link that joins single roles."""
-    state = with_hosts()
-    state = msgspec.structs.replace(state, members=tuple(one for one in state.members if "host-a" not in one.name))
-    with pytest.raises(FormatError, match=r"the hosts are host-b, host-c$"):
-        host_removal_change(state, "gateway", lost=False)
-
-
-def test_a_host_that_is_not_there_cannot_leave() -> None:
-    with pytest.raises(FormatError, match="the hosts are host-a, host-b, host-c"):
-        host_removal_change(with_hosts(), "host-d", lost=False)

@@ -32,6 +32,15 @@ def test_a_request_is_its_very_bytes(parties: Parties, tmp_path: Path) -> None:
         files.write_new(tmp_path / "one.request", encoded)
 
 
+def test_only_commands_with_the_option_advise_another_output(tmp_path: Path) -> None:
+    """``keystead host invite``, ``init`` and ``operator keygen`` take the file in another way."""
+    (tmp_path / "taken").touch()
+    for write, has_option in ((files.write_new, False), (files.write_secret, False), (files.write_output, True)):
+        with pytest.raises(OperatorError, match="already") as refused:
+            write(tmp_path / "taken", b"")
+        assert ("--output" in refused.value.next_step) == has_option
+
+
 @pytest.mark.parametrize("content", [b"", b"\x80", b"a text", bytes(100)])
 def test_what_is_no_request_is_refused(content: bytes, tmp_path: Path) -> None:
     """The error says what to do next."""

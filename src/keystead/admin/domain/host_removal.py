@@ -1,0 +1,142 @@
+"""Builds the request that removes hosts, and keeps a removal of lost members from blocking the domain.
+
+Every remaining member must promise a change. So a request that declares one host lost, while another one is lost too,
+would wait forever and block all later requests.
+"""
+
+import asyncio
+import time
+from collections.abc import Collection, Sequence
+from pathlib import Path
+from typing import Final, TypeGuard
+
+from keystead.admin.console import command
+from keystead.admin.domain.changes import check_hsm_keys
+from keystead.core.domain import hosts
+from keystead.core.domain.change_preview import short_id
+from keystead.core.domain.change_request import MAX_OPERATORS_OF_ONE_HOST, DomainChange, RemoveHost, RemoveMember
+from keystead.core.domain.genesis import verify_genesis
+from keystead.core.domain.state import DomainState, Member, MemberRole
+from keystead.errors import ForbiddenError, FormatError, PeerUnavailable, UnreachableError
+from keystead.host import roles
+from keystead.persistence.domain_directory import DomainDirectory
+from keystead.transport import coordinator_client
+from keystead.transport.unix import UnixNetwork, socket_path
+
+RECONNECT_TIMEOUT_SECONDS: Final = 15.0
+"""How long a coordinator that has just started or taken over may need to reach the modules that run."""
+_POLL_INTERVAL_SECONDS: Final = 0.25
+_SEVERAL_HOSTS_LEVEL: Final = 4
+
+
+def read_host_history(view: DomainDirectory) -> hosts.HostHistory:
+    """Return how modules and services came into a domain, from its verified documents."""
+    changes = (successor.request.change for _, successor in view.successors())
+    return hosts.collect_history(verify_genesis(view.genesis), changes)
+
+
+def build_host_removal(
+    state: DomainState,
+    history: hosts.HostHistory,
+    names: Sequence[str],
+    also: Sequence[str] = (),
+    *,
+    lost: bool,
+    loses_keys: bool = False,
+) -> RemoveHost:
+    """Return the change that removes some hosts, and the modules and services of no known host that ``also`` names.
+
+    Raises FormatError for an unknown name, and ForbiddenError if customers' keys would be lost with the modules.
+    """
+    known = hosts.assign_to_hosts(state, history)
+    for name in names:
+        if name not in known:
+            raise FormatError(f"there is no host {name!r}; the hosts are {', '.join(sorted(known)) or 'not joined'}")
+    unassigned = hosts.find_unassigned(state, history)
+    parts = [*(part for name in names for part in known[name]), *(_find_part(unassigned, name) for name in also)]
+    members = sorted({part.id for part in parts if isinstance(part, Member)})
+    operators = sorted({part.id for part in parts if not isinstance(part, Member)})
+    if lost:
+        check_hsm_keys(state, members, loses_keys=loses_keys)
+    return RemoveHost(tuple(members), tuple(operators), lost and bool(members))
+
+
+def _find_part(unassigned: Sequence[hosts.HostPart], name: str) -> hosts.HostPart:
+    found = [part for part in unassigned if part.name == name]
+    found = found or [part for part in unassigned if name and part.id.hex().startswith(name.lower())]
+    if len(found) != 1:
+        choices = ", ".join(f"{part.name} ({short_id(part.id)})" for part in unassigned) or "there are none"
+        raise FormatError(f"--also {name!r} must match one of the modules and services of no known host: {choices}")
+    return found[0]
+
+
+def require_format_level(state: DomainState, removal: RemoveHost, level: int, data: Path) -> None:
+    """Raise ForbiddenError if version 0.3.0 may still run, and could not read a request with so many operators."""
+    if len(removal.operators) <= MAX_OPERATORS_OF_ONE_HOST or level >= _SEVERAL_HOSTS_LEVEL:
+        return
+    one_by_one = "remove one host after another"
+    raise ForbiddenError(
+        f"this request removes {len(removal.operators)} services; until the upgrade is finished, the limit is "
+        f"{MAX_OPERATORS_OF_ONE_HOST}",
+        f"first: {_format_recovery(state, removal.members, data)}; then {one_by_one}" if removal.lost else one_by_one,
+    )
+
+
+def declares_members_lost(change: DomainChange) -> TypeGuard[RemoveHost | RemoveMember]:
+    """Return whether a change removes members that are destroyed."""
+    return isinstance(change, RemoveHost | RemoveMember) and change.lost
+
+
+def check_remaining_members(
+    view: DomainDirectory, change: RemoveHost | RemoveMember, data: Path, timeout_seconds: float
+) -> None:
+    """Raise UnreachableError if members that remain after a removal stay unreachable until the timeout.
+
+    Does nothing if the coordinator does not answer, because then nothing can be installed either.
+    """
+    leaving = change.members if isinstance(change, RemoveHost) else (change.member,)
+    missing = asyncio.run(_wait_for_members(view.state.active.difference(leaving), data, timeout_seconds))
+    if not missing:
+        return
+    if isinstance(change, RemoveHost):
+        instead = _format_removal(view.state, read_host_history(view), {*leaving, *change.operators, *missing}, data)
+    else:
+        instead = _format_recovery(view.state, {*leaving, *missing}, data)
+    names = ", ".join(sorted(member.name for member in view.state.members if member.id in missing))
+    raise UnreachableError(
+        f"this change cannot be installed while {names} cannot be reached",
+        f"start what is missing; if it is permanently lost too, request this instead: {instead}",
+    )
+
+
+async def _wait_for_members(members: Collection[bytes], data: Path, timeout_seconds: float) -> set[bytes]:
+    """Return the members that the coordinator has not reached at any time before the timeout."""
+    address = f"unix:{data / socket_path(roles.address(roles.COORDINATOR))}"
+    missing, deadline = set(members), time.monotonic() + timeout_seconds
+    while True:
+        try:
+            status = await coordinator_client.status(UnixNetwork(), address)
+        except PeerUnavailable:
+            return set()
+        missing -= {module.module for module in status.modules if module.reachable}
+        if not missing or time.monotonic() >= deadline:
+            return missing
+        await asyncio.sleep(_POLL_INTERVAL_SECONDS)
+
+
+def _format_removal(state: DomainState, history: hosts.HostHistory, leaving: Collection[bytes], data: Path) -> str:
+    """Return the command that removes these modules and services, with all else that their hosts have."""
+    known = hosts.assign_to_hosts(state, history)
+    words = sorted(name for name, parts in known.items() if any(part.id in leaving for part in parts))
+    for part in hosts.find_unassigned(state, history):
+        words += ["--also", short_id(part.id)] if part.id in leaving else []
+    return command("domain", "request", "remove-host", "--lost", *words, data=data)
+
+
+def _format_recovery(state: DomainState, leaving: Collection[bytes], data: Path) -> str:
+    """Return the command that keeps all members but these."""
+    words: list[str] = []
+    for member in sorted(state.members, key=lambda member: member.name):
+        if member.id not in leaving:
+            words += ["--offline", member.name] if member.role is MemberRole.RECOVERY else [member.name]
+    return command("domain", "request", "recover", *words, data=data)

@@ -1,0 +1,87 @@
+"""Decides which modules and services of a domain belong to which host.
+
+The state of a domain has no hosts, only their links. What arrived with a host, in the genesis or in an ``AddHost``
+request, belongs to it under any name. What was added on its own belongs to a host only if it is named ``HOST-ROLE`` or
+``HOST-module-N``. Nothing else is guessed, because a removed service can never be added again.
+"""
+
+import re
+from collections.abc import Iterable, Mapping
+from typing import Final, TypeAlias
+
+import msgspec
+
+from keystead.core.domain.change_request import AddHost, DomainChange
+from keystead.core.domain.state import DomainState, Member, MemberRole, Operator, Permission
+
+HostPart: TypeAlias = Member | Operator
+
+_SERVICE_PERMISSIONS: Final = frozenset({Permission.CARRY, Permission.SERVE, Permission.VOUCH, Permission.IDENTIFY})
+_MODULE_SUFFIX: Final = "-module-[0-9]+"
+_SERVICE_SUFFIX: Final = "-(coordinator|authentication|cryptography|storage|identity)"
+
+
+class HostHistory(msgspec.Struct, frozen=True):
+    """How modules and operators came into a domain. Without a history, only names count."""
+
+    founding_parts: frozenset[bytes] = frozenset()
+    """Ids of the modules and services in the genesis."""
+    founding_links: frozenset[bytes] = frozenset()
+    joined_with: Mapping[bytes, bytes] = {}
+    """For each id in an ``AddHost`` request, the id of the link in that request."""
+
+
+NO_HISTORY: Final = HostHistory()
+
+
+def collect_history(genesis: DomainState, changes: Iterable[DomainChange]) -> HostHistory:
+    """Return the history of a domain from its first state and all changes since."""
+    joined_with: dict[bytes, bytes] = {}
+    for change in changes:
+        if isinstance(change, AddHost):
+            parts: tuple[HostPart, ...] = (*change.members, *change.operators)
+            links = [operator.id for operator in change.operators if Permission.LINK in operator.permissions]
+            joined_with |= {part.id: link for link in links for part in parts}
+    founding_parts = frozenset(part.id for part in _list_parts(genesis))
+    return HostHistory(founding_parts, frozenset(genesis.operators_with(Permission.LINK)), joined_with)
+
+
+def assign_to_hosts(state: DomainState, history: HostHistory) -> dict[str, list[HostPart]]:
+    """Return the link, active modules and services of each host, by its name. A link on its own is not a host."""
+    links = list(state.operators_with(Permission.LINK).values())
+    founding_link = _find_founding_link(links, history)
+    hosts: dict[str, list[HostPart]] = {}
+    for part in _list_parts(state):
+        arrived_with = founding_link if part.id in history.founding_parts else history.joined_with.get(part.id)
+        owners = [link for link in links if link.id == arrived_with]
+        owners = owners or [link for link in links if _is_named_after(part, link.name)]
+        if owners:
+            name = owners[0].name
+            hosts.setdefault(name, [link for link in links if link.name == name]).append(part)
+    return hosts
+
+
+def find_unassigned(state: DomainState, history: HostHistory) -> list[HostPart]:
+    """Return the active modules and the services that belong to no known host."""
+    assigned = {part.id for parts in assign_to_hosts(state, history).values() for part in parts}
+    return [part for part in _list_parts(state) if part.id not in assigned]
+
+
+def _list_parts(state: DomainState) -> list[HostPart]:
+    """Return what runs on hosts, except their links. People and offline recovery members do not."""
+    modules = [member for member in state.members if member.role is MemberRole.ACTIVE]
+    return [*modules, *(operator for operator in state.operators if _SERVICE_PERMISSIONS & set(operator.permissions))]
+
+
+def _find_founding_link(links: Iterable[Operator], history: HostHistory) -> bytes | None:
+    """Return the link of the host that founded the domain, if only one can be it.
+
+    A host that was founded without a name got its link later, but not from an ``AddHost`` request.
+    """
+    candidates = history.founding_links or {link.id for link in links if link.id not in history.joined_with}
+    return next(iter(candidates)) if len(candidates) == 1 else None
+
+
+def _is_named_after(part: HostPart, host: str) -> bool:
+    suffix = _MODULE_SUFFIX if isinstance(part, Member) else _SERVICE_SUFFIX
+    return re.fullmatch(re.escape(host) + suffix, part.name) is not None

@@ -1,0 +1,154 @@
+"""``keystead domain request remove-host`` removes all that its hosts have, and nothing of others."""
+
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from keystead.admin.domain.host_removal import build_host_removal, require_format_level
+from keystead.core.domain import change_request
+from keystead.core.domain.change_preview import preview_change
+from keystead.core.domain.change_request import AddHost, AddMember, AddOperator, ChangeRequest, DomainChange, Recover
+from keystead.core.domain.hosts import collect_history
+from keystead.core.domain.quorum import RequestKind, RoutineRule, Rules, operators_named
+from keystead.core.domain.state import MemberRole, Permission
+from keystead.core.domain.succession import apply
+from keystead.errors import ForbiddenError, FormatError
+from tests.simulators.parties import Parties, k_of, member, person, signed
+
+ADA = person("ada")
+COORDINATOR = person("coordinator", Permission.GOVERN, Permission.CARRY)
+SERVICES = {"coordinator": Permission.CARRY, "authentication": Permission.VOUCH, "cryptography": Permission.SERVE}
+OF_FIRST_HOST = {"host-a", "host-a-module-1", "host-a-module-2", "identity", *SERVICES}
+
+
+def list_names(host: str) -> set[str]:
+    """Return the names with which a host joins."""
+    return {host, f"{host}-module-1", *(f"{host}-{role}" for role in (*SERVICES, "identity"))}
+
+
+class Domain:
+    """A domain that host-a founded and host-b and host-c joined, with the names that the commands give."""
+
+    def __init__(self, *, is_named: bool = True) -> None:
+        link = person("host-a", Permission.LINK)
+        services = [person(name, may) for name, may in SERVICES.items() if name != "coordinator"]
+        people = [ADA, COORDINATOR, *services, person("identity", Permission.IDENTIFY), *([link] if is_named else [])]
+        rules = Rules(k_of(1, ADA), (RoutineRule(RequestKind.ADD_DOMAIN_KEY, k_of(1, ADA, COORDINATOR)),))
+        modules = [f"{'host-a-' if is_named else ''}module-{number}" for number in (1, 2)]
+        self.genesis = self.state = Parties(people, modules, rules).state
+        self.changes: list[DomainChange] = []
+        if not is_named:
+            self.change(AddOperator(link.operator))
+        for host in ("host-b", "host-c"):
+            roles = SERVICES | {"identity": Permission.IDENTIFY}
+            joining = [person(host, Permission.LINK), *(person(f"{host}-{role}", may) for role, may in roles.items())]
+            operators = sorted((service.operator for service in joining), key=lambda operator: operator.id)
+            self.change(AddHost(member(f"{host}-module-1"), tuple(operators)))
+
+    def request(self, change: DomainChange) -> ChangeRequest:
+        return ChangeRequest(self.state.domain, self.state.domain, change, 0, bytes(16))
+
+    def change(self, change: DomainChange) -> None:
+        self.state = apply(self.state, self.request(change), {})
+        self.changes.append(change)
+
+    def build(self, *hosts: str, also: tuple[str, ...] = (), lost: bool = False) -> change_request.RemoveHost:
+        return build_host_removal(self.state, collect_history(self.genesis, self.changes), hosts, also, lost=lost)
+
+    def list_warnings(self, change: DomainChange) -> list[str]:
+        preview = preview_change(self.state, self.request(change), collect_history(self.genesis, self.changes))
+        return [warning for warning in preview.warnings if "no known host" in warning]
+
+    def remove(self, *hosts: str, also: tuple[str, ...] = (), lost: bool = False) -> set[str]:
+        """Remove hosts, and return the names of all that has left."""
+        before = {*self.state.members, *self.state.operators}
+        self.change(self.build(*hosts, also=also, lost=lost))
+        return {part.name for part in before - {*self.state.members, *self.state.operators}}
+
+
+@pytest.fixture
+def domain() -> Domain:
+    return Domain()
+
+
+@pytest.mark.parametrize(("host", "expected"), [("host-a", OF_FIRST_HOST), ("host-b", list_names("host-b"))])
+def test_a_host_leaves_with_all_that_it_came_with(domain: Domain, host: str, expected: set[str]) -> None:
+    """A routine rule that names its coordinator does without it."""
+    assert domain.list_warnings(domain.build(host)) == []
+    assert domain.remove(host) == expected
+    assert len(list(operators_named(domain.state.rules.routine[0].rule))) == (1 if host == "host-a" else 2)
+
+
+def test_a_first_host_that_got_its_name_later_can_leave() -> None:
+    assert Domain(is_named=False).remove("host-a") == {"host-a", "module-1", "module-2", "identity", *SERVICES}
+
+
+def test_the_first_host_is_not_guessed_among_several_links() -> None:
+    domain = Domain(is_named=False)
+    domain.change(AddOperator(person("gateway", Permission.LINK).operator))
+    with pytest.raises(FormatError, match=r"the hosts are host-b, host-c$"):
+        domain.build("gateway")
+
+
+def test_a_renamed_service_leaves_with_its_host(domain: Domain) -> None:
+    """Even if it now has the name of another host."""
+    domain.change(AddOperator(replace(person("host-b-identity", Permission.IDENTIFY).operator, name="host-c-storage")))
+    assert domain.remove("host-c") == list_names("host-c")
+    assert "host-c-storage" in domain.remove("host-b")
+
+
+def test_what_was_added_under_the_name_of_a_host_leaves_with_it(domain: Domain) -> None:
+    """People and recovery members stay, whatever their names."""
+    domain.change(AddOperator(person("host-a-storage", Permission.SERVE).operator))
+    domain.change(AddMember(member("host-a-module-3")))
+    domain.change(AddOperator(person("host-a-identity").operator))
+    domain.change(AddMember(replace(member("host-a-module-4"), role=MemberRole.RECOVERY)))
+    assert domain.list_warnings(domain.build("host-a")) == []
+    assert domain.remove("host-a") == OF_FIRST_HOST | {"host-a-storage", "host-a-module-3"}
+
+
+def test_what_belongs_to_no_known_host_leaves_only_when_it_is_named(domain: Domain) -> None:
+    """A service with a plain name may run on any host, so it does not leave with the first one."""
+    storage = person("storage", Permission.SERVE).operator
+    domain.change(AddOperator(storage))
+    domain.change(AddMember(member("module-2")))
+    (warning,) = domain.list_warnings(domain.build("host-b"))
+    assert "storage (" in warning
+    assert "module-2 (" in warning
+    assert domain.remove("host-a") == OF_FIRST_HOST
+    also = ("module-2", storage.id.hex()[:8])
+    assert domain.list_warnings(domain.build("host-b", also=also)) == []
+    assert domain.remove("host-b", also=also) == list_names("host-b") | {"storage", "module-2"}
+
+
+@pytest.mark.parametrize("name", ["host-c-identity", "ada", "nobody", ""])
+def test_nothing_of_another_host_can_be_named_in_addition(domain: Domain, name: str) -> None:
+    with pytest.raises(FormatError, match="of no known host: there are none"):
+        domain.build("host-b", also=(name,))
+
+
+def test_an_unknown_host_is_refused(domain: Domain) -> None:
+    with pytest.raises(FormatError, match="no host 'host-d'; the hosts are host-a, host-b, host-c"):
+        domain.build("host-b", "host-d")
+
+
+@pytest.mark.parametrize("host", ["host-a", "host-b"])
+def test_the_services_of_a_host_leave_after_its_modules(domain: Domain, host: str) -> None:
+    """As after a recovery on another host."""
+    domain.change(Recover((member("host-c-module-1"),)))
+    removal = domain.build(host, lost=True)
+    assert (removal.members, len(removal.operators), removal.lost) == ((), 5, False)
+
+
+def test_two_lost_hosts_leave_with_one_request(domain: Domain) -> None:
+    """Version 0.3.0 cannot read so many operators, so it needs format level 4; before, a recovery comes first."""
+    removal = domain.build("host-a", "host-b", "host-a", lost=True)
+    encoded = change_request.CODEC.encode(domain.request(removal))
+    assert change_request.format_level(signed(encoded, ADA)) == 4
+    require_format_level(domain.state, removal, 4, Path("data"))
+    require_format_level(domain.state, domain.build("host-a", lost=True), 3, Path("data"))
+    with pytest.raises(ForbiddenError) as refused:
+        require_format_level(domain.state, removal, 3, Path("data"))
+    assert "keystead domain request --data data recover host-c-module-1; then" in refused.value.next_step
+    assert domain.remove("host-a", "host-b", lost=True) == OF_FIRST_HOST | list_names("host-b")

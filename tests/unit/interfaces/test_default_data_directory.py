@@ -1,0 +1,42 @@
+"""Commands find the data of a production host from any working directory."""
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+PROGRAM = """
+import os, sys
+from pathlib import Path
+from types import SimpleNamespace
+from keystead.cli import options
+
+options.STATE = Path(sys.argv[1])
+os.chmod(".", 0)
+if os.geteuid() == 0:  # root may search any directory
+    os.seteuid(65534)
+context = SimpleNamespace(get_parameter_source=lambda _: SimpleNamespace(name="DEFAULT"))
+print(options._of_this_host(context, Path("keystead-data")))
+"""
+
+
+@pytest.mark.slow
+def test_the_host_is_found_from_a_directory_that_the_user_may_not_search(tmp_path: Path, public_folder: Path) -> None:
+    """As after ``runuser`` in root's home directory."""
+    (public_folder / "installation.toml").touch()
+    try:
+        printed = subprocess.check_output([sys.executable, "-c", PROGRAM, public_folder], cwd=tmp_path, text=True)
+    finally:
+        tmp_path.chmod(0o700)
+    assert printed.strip() == os.fspath(public_folder)
+
+
+@pytest.fixture
+def public_folder() -> Iterator[Path]:
+    with TemporaryDirectory() as name:
+        Path(name).chmod(0o755)
+        yield Path(name)
