@@ -62,6 +62,23 @@ groups:
           summary: The database's server on {{ $labels.host }} is {{ $labels.standing }}, so it cannot take over.
           next_step: Start it there, or have it copy the database again (docs/how-to/database-failover.md).
 
+      - alert: KeysteadDatabaseDiskFull
+        # Earlier than the handover, at 128 MiB.
+        expr: min by (host) (keystead_database_disk_free_bytes) < 2^30
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The database's server on {{ $labels.host }} has less than a gigabyte of disk space left.
+          next_step: Free some space there (docs/how-to/database-failover.md).
+
+      - alert: KeysteadUnsafePatroni
+        expr: min by (host, version) (keystead_database_patroni_safe) == 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.host }} runs Patroni {{ $labels.version }}, which can lose keys in a failover.'
+          next_step: Run deploy/systemd/install and "keystead upgrade host" there (docs/how-to/database-failover.md).
+
       - alert: KeysteadNoCoordinator
         expr: max(keystead_coordinator_leads) == 0
         for: 5m

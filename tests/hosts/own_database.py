@@ -2,17 +2,19 @@
 
 import json
 
+from keystead.core.database_hosts import POSTGRESQL_PORT
+from keystead.host.own_database import PUBLIC, SOCKETS
 from tests.acceptance.probes import wait_until
 from tests.hosts import joining, pages
-from tests.hosts.machines import Machine
+from tests.hosts.machines import Disk, Machine
 from tests.hosts.site import Site
 
 PAGE = "database-failover.md"
 
 
-def three_hosts(site: Site) -> list[Machine]:
+def three_hosts(site: Site, image: Disk | None = None) -> list[Machine]:
     """Return hosts that serve behind the load balancer. The first one has the operators' keys."""
-    first, *others = hosts = [machine(site, name) for name in joining.NAMES]
+    first, *others = hosts = [machine(site, name, image) for name in joining.NAMES]
     _, founding, inviting, _ = pages.commands(PAGE, "Set it up")
     site.type(first, founding)
     site.serve_from(first)
@@ -24,9 +26,9 @@ def three_hosts(site: Site) -> list[Machine]:
     return hosts
 
 
-def machine(site: Site, name: str) -> Machine:
+def machine(site: Site, name: str, image: Disk | None = None) -> Machine:
     """Return a new machine. It has the packages of this one, and reaches no index of them."""
-    new = site.machine(name)
+    new = site.machine(name, image)
     masking = pages.commands(PAGE, "Set it up")[0].partition(" && ")[0]
     site.type(new, masking)
     return new
@@ -61,3 +63,21 @@ def wait_until_complete(site: Site) -> dict[str, Machine]:
 
     wait_until(is_complete)
     return {standing: site.hosts[name] for name, standing in found.items()}
+
+
+def query(host: Machine, statement: str) -> str:
+    """Return the result of a statement on the server of a host, as the superuser."""
+    psql = f"psql -XAtq -v ON_ERROR_STOP=1 -h {SOCKETS} -p {POSTGRESQL_PORT} -U postgres keystead"
+    return host.run(f"cd / && runuser -u keystead-database -- {psql}", statement.encode())
+
+
+def wait_for_service_users(site: Site) -> None:
+    """Return when the roles of all hosts are logged in as their own users."""
+    for host in site.hosts.values():
+        wait_until(lambda host=host: not host.attempt(f"test -e {PUBLIC}/users-active").returncode)
+    sessions = (
+        "SELECT DISTINCT usename FROM pg_stat_activity WHERE usename LIKE 'keystead%' AND client_addr IS NOT NULL"
+    )
+    expected = {"keystead_authentication", "keystead_coordinator", "keystead_cryptography"}
+    primary = wait_until_complete(site)["primary"]
+    wait_until(lambda: set(query(primary, sessions).split()) == expected)

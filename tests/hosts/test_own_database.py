@@ -1,23 +1,23 @@
 """Three hosts that run their database themselves. ``-s`` shows how long the set-up takes, and what clients notice."""
 
-import json
 import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from itertools import pairwise
+from pathlib import Path
 
 import pytest
 
 from keystead.core.database_hosts import ETCD_PORT, LOCAL_ETCD_PORT, PATRONI_PORT, POSTGRESQL_PORT
-from keystead.host.own_database import PUBLIC, SOCKETS, STATE
+from keystead.host.own_database import PUBLIC, STATE
 from tests.acceptance.probes import BETWEEN_WRITES, ONCE, answer, wait_until
 from tests.acceptance.production_hosts import patiently
 from tests.hosts import joining, own_database, pages
 from tests.hosts.load import Load, loaded
-from tests.hosts.machines import Machine
-from tests.hosts.own_database import PAGE, standings, wait_until_complete
+from tests.hosts.machines import Disk, Machine
+from tests.hosts.own_database import PAGE, query, standings, wait_until_complete
 from tests.hosts.site import Site
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2_400)]
@@ -25,7 +25,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(2_400)]
 PARTITION_ROUNDS = 3
 """With Patroni 3.0, about every second one lost keys."""
 OF_SERVER = (f"{STATE}/server.pem", f"{STATE}/server.key")
-OF_FRONT_END = ("/var/lib/keystead/cryptography/database.pem",) * 2
+OF_FRONT_END = (f"{PUBLIC}/users/cryptography.pem",) * 2
+SHARED = ("/var/lib/keystead/cryptography/database.pem",) * 2
 """Certificate and key."""
 
 
@@ -127,10 +128,33 @@ def test_a_primary_that_was_cut_off_comes_back_as_a_standby_and_keeps_its_data(s
     assert "only here" in cut.read("former.sql").decode()
 
 
-def query(host: Machine, statement: str) -> str:
-    """Return the result of a statement on the server of a host."""
-    psql = f"psql -XAtq -v ON_ERROR_STOP=1 -h {SOCKETS} -p {POSTGRESQL_PORT} -U postgres keystead"
-    return host.run(f"cd / && runuser -u keystead-database -- {psql}", statement.encode())
+def test_status_names_a_full_disk_a_stuck_standby_and_a_dead_primary(image: Disk, tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        site = Site(tmp_path, image, stack, disk_bytes=4 << 30)
+        own_database.three_hosts(site)
+        own_database.wait_for_service_users(site)
+        servers = wait_until_complete(site)
+        full, successor = servers["primary"], servers["synchronous"]
+        with full.fill_disk():
+            wait_until(lambda: standings(successor)[successor.name] == "primary")
+            wait_until(lambda: answer(site.client(successor.name, retries=ONCE).create_key) == "served")
+            for host in site.hosts.values():
+                joining.status_with(host, f"the disk of {full.name} is full")
+        primary = wait_until_complete(site)["primary"]
+        assert query(primary, "SHOW max_slot_wal_keep_size") == "1GB"
+
+        standbys = [host for host in site.hosts.values() if host is not primary]
+        for host in standbys:
+            host.network.run("iptables", "-w", "-A", "OUTPUT", "-p", "tcp", f"--dport={POSTGRESQL_PORT}", "-j", "DROP")
+        joining.status_with(primary, "no synchronous standby")
+        for host in standbys:
+            host.network.drop_nothing()
+
+        # Without a majority, the etcd of the last host names the former primary for ever.
+        servers = wait_until_complete(site)
+        lose(site, servers["primary"])
+        lose(site, servers["standby"])
+        assert "primary on" not in joining.status_with(servers["synchronous"], "the database has no primary")
 
 
 def list_former_data(host: Machine) -> list[str]:
@@ -144,7 +168,12 @@ def test_only_the_hosts_of_the_domain_have_the_database(site: Site) -> None:
     sealed = site.client().encrypt(KeyId=key, Plaintext=b"old")["CiphertextBlob"]
     assert b"PRIVATE" not in first.read("invitation.json") + first.read("application.json")
     assert admitted(third, first, OF_SERVER) == {"etcd", "Patroni", "postgres"}
-    assert admitted(third, first, OF_FRONT_END) == {"keystead"}
+    own_database.wait_for_service_users(site)
+    assert admitted(third, first, OF_FRONT_END) == {"keystead_cryptography"}
+    wait_until(lambda: not admitted(third, first, SHARED))
+    assert third.attempt(f"runuser -u keystead-storage -- cat {OF_FRONT_END[0]}").returncode
+    third.run(f"runuser -u keystead-storage -- test -r {PUBLIC}/users/storage.pem")
+    assert admitted(third, first, (f"{PUBLIC}/users/storage.pem",) * 2) == {"keystead_storage"}
     assert admitted(third, first, None) == set()
     local = f"curl --http1.1 -sfk https://127.0.0.1:{LOCAL_ETCD_PORT}/version"
     assert first.attempt(local).returncode
@@ -205,9 +234,8 @@ def test_a_host_that_is_cut_off_stops_using_keys_and_a_backup_restores_all(site:
     site.type(new, pages.filled(founding, {" --operator-key ben --operator-key cy": ""}))
     site.serve_from(new)
     assert site.client(new.name).decrypt(CiphertextBlob=sealed)["Plaintext"] == b"old"
-    assert json.loads(new.run("keystead status --json"))["database_servers"] == [
-        {"host": new.name, "standing": "primary"}
-    ]
+    new.run("keystead status")
+    assert standings(new) == {new.name: "primary"}
 
 
 def approve(site: Site, host: Machine, change: str) -> None:
@@ -229,7 +257,6 @@ def admitted(client: Machine, server: Machine, files: tuple[str, str] | None) ->
     attempts = {
         "etcd": f"{curl}:{ETCD_PORT}/members",
         "Patroni": f"{curl}:{PATRONI_PORT}/config",
-        "postgres": f"{psql}postgres",
-        "keystead": f"{psql}keystead",
+        **{user: f"{psql}{user}" for user in ("postgres", "keystead", "keystead_cryptography", "keystead_storage")},
     }
     return {name for name, command in attempts.items() if not client.attempt(command).returncode}

@@ -6,9 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.acceptance.production_hosts import patiently
 from tests.acceptance.released import ReleasedInstallation, assert_calls_are_answered
 from tests.acceptance.service import REPOSITORY
-from tests.hosts import images, joining, pages
+from tests.hosts import images, joining, own_database, pages
 from tests.hosts.joining import printed_command, status_with
 from tests.hosts.load import Load, loaded
 from tests.hosts.machines import Disk, Machine
@@ -128,6 +129,45 @@ def test_hosts_are_upgraded_one_after_the_other_and_go_back(site: Site, image: D
         assert "was finished" in third.attempt(going_back).stdout
         site.type(first, replacing)
     for one in (old, mixed, new):
+        one.require_decrypted()
+
+
+def test_hosts_with_their_own_database_get_a_safe_patroni_and_keep_it(site: Site, image: Disk, tmp_path: Path) -> None:
+    hosts = own_database.three_hosts(site, images.of_the_release(tmp_path / "disk", image))
+    upgrading, going_back = "keystead upgrade host", "keystead upgrade host --back"
+    old, servers = Ciphertext(site), own_database.wait_until_complete(site)
+    for host in hosts:
+        site.type(host, f"cd {images.CHECKOUT} && deploy/systemd/install")
+    primary = servers["primary"]
+    status_with(primary, "may run a Patroni that loses keys")
+    assert "run an unsafe Patroni" in primary.attempt(upgrading).stdout
+    assert programs_of(primary) == {"/opt/keystead"}
+
+    with loaded(site) as load:
+        for host in (servers["standby"], servers["synchronous"]):
+            with load.watching(f"the standby's {host.name} is upgraded"):
+                site.type(host, upgrading)
+            status_with(host, f"the server on {primary.name} runs Patroni 3")
+        assert own_database.wait_until_complete(site)["primary"] is primary
+        with load.watching("the primary's host is upgraded"):
+            assert "has handed over" in site.type(primary, upgrading)
+    assert "Patroni" not in primary.attempt("keystead status").stdout
+    assert own_database.query(primary, "SHOW max_slot_wal_keep_size") == "1GB"
+
+    site.type(primary, going_back)
+    primary.run("systemctl restart keystead-database-server")
+    own_database.wait_until_complete(site)
+    assert {program.partition("-4.")[0] for program in programs_of(primary)} == {
+        "/opt/keystead",
+        "/opt/keystead-patroni",
+    }
+    Ciphertext(site).require_decrypted()
+
+    site.type(primary, f"/opt/keystead-[0-9]*/bin/{upgrading}")
+    with loaded(site) as load, load.watching("the upgrade is finished, and roles get their own users"):
+        patiently(lambda: site.type(primary, "keystead upgrade finish --yes"))
+        own_database.wait_for_service_users(site)
+    for one in (old, Ciphertext(site)):
         one.require_decrypted()
 
 

@@ -7,9 +7,14 @@ import msgspec
 
 from keystead.admin.next_steps import Problem
 from keystead.core import metrics
+from keystead.core.database_health import MIN_FREE_DISK_BYTES, is_safe_patroni
 from keystead.core.protocols.monitoring import Report
+from keystead.host import own_database
+from keystead.services.database.files import FORMER_DATA
+from keystead.services.database.former_data import RETENTION_DAYS
 
 _PAGE: Final = "docs/how-to/database-failover.md"
+_UPGRADE_ADVICE: Final = "run deploy/systemd/install and keystead upgrade host on each host, the primary's last"
 _ENOUGH: Final = 3
 """Hosts of which a majority is left when one is lost."""
 _WORDS: Final = {
@@ -27,13 +32,27 @@ class ServerReport(msgspec.Struct, frozen=True):
     host: str
     standing: str
     """``primary``, ``synchronous``, ``standby``, ``behind`` or ``away``."""
+    patroni: str | None = None
+    """The version. This and the following fields are None while they are unknown."""
+    free_bytes: int | None = None
+    former_copies: int | None = None
+    """Number of data directories that were set aside."""
 
 
 def servers_in(agent: Report | None) -> list[ServerReport]:
     """Return the servers that the database agent reports, by name."""
     samples = () if agent is None else agent.samples
-    found = [ServerReport(*one.labels) for one in samples if one.metric == metrics.DATABASE_SERVER.name]
-    return sorted(found, key=lambda one: one.host)
+
+    def index_by_host(metric: metrics.Metric) -> dict[str, metrics.Sample]:
+        return {sample.labels[0]: sample for sample in samples if sample.metric == metric.name}
+
+    versions = {host: sample.labels[1] for host, sample in index_by_host(metrics.DATABASE_PATRONI_SAFE).items()}
+    free_bytes = {host: int(sample.value) for host, sample in index_by_host(metrics.DATABASE_DISK_FREE).items()}
+    copies = {host: int(sample.value) for host, sample in index_by_host(metrics.DATABASE_FORMER_COPIES).items()}
+    return [
+        ServerReport(host, sample.labels[1], versions.get(host), free_bytes.get(host), copies.get(host))
+        for host, sample in sorted(index_by_host(metrics.DATABASE_SERVER).items())
+    ]
 
 
 def summary(servers: Sequence[ServerReport]) -> str:
@@ -51,17 +70,53 @@ def problems(agent: Report | None) -> Iterator[Problem]:
             f"this host's server of the database does not work: {agent.problem if agent else 'its agent is silent'}",
             f"read journalctl -u 'keystead-database*'; if most hosts are lost for good, see {_PAGE}",
         )
-    for one in servers_in(agent):
-        if one.standing == "away":
-            yield Problem(
-                f"the database has no server on {one.host}", "start it there: systemctl start keystead.target"
-            )
-        elif one.standing == "behind":
-            yield Problem(f"the server on {one.host} lacks changes", f"wait, or have it copy the database ({_PAGE})")
+    servers = servers_in(agent)
+    for server in servers:
+        yield from _find_server_problems(server)
+    standings = {server.standing for server in servers}
+    if servers and "primary" not in standings:
+        yield Problem(
+            "the database has no primary that this host reaches, so keys cannot be changed",
+            f"a failover takes half a minute; if most hosts are permanently lost, see {_PAGE}",
+        )
+    elif len(servers) > 1 and "synchronous" not in standings:
+        yield Problem(
+            "the database has no synchronous standby, so changes wait and no server can take over",
+            "bring a standby back; its log says what it lacks: journalctl -u keystead-database-server",
+        )
+
+
+def _find_server_problems(server: ServerReport) -> Iterator[Problem]:
+    host = server.host
+    if server.free_bytes is not None and server.free_bytes < MIN_FREE_DISK_BYTES:
+        yield Problem(
+            f"the disk of {host} is full: {server.free_bytes >> 20} MiB are free for {own_database.STATE}",
+            "free space there; its server then comes back by itself",
+        )
+    if server.standing == "away":
+        yield Problem(f"the database has no server on {host}", "start it there: systemctl start keystead.target")
+        return
+    if server.standing == "behind":
+        yield Problem(f"the server on {host} lacks changes", f"wait, or have it copy the database ({_PAGE})")
+    if server.patroni is None:  # only the agent of version 0.3 does not report it
+        yield Problem(
+            f"the server on {host} may run a Patroni that loses keys in a failover; the agent here is too old to tell",
+            _UPGRADE_ADVICE,
+        )
+    elif not is_safe_patroni(server.patroni):
+        yield Problem(
+            f"the server on {host} runs Patroni {server.patroni}, which can lose keys in a failover", _UPGRADE_ADVICE
+        )
 
 
 def warnings(servers: Sequence[ServerReport]) -> list[str]:
-    """Return a warning if there are too few servers."""
-    if not 0 < len(servers) < _ENOUGH:
-        return []
-    return [f"the database stops when any host is lost, until there are three: add hosts ({_PAGE})"]
+    """Return warnings of too few servers, and of data that was set aside and will be removed."""
+    found = []
+    if 0 < len(servers) < _ENOUGH:
+        found.append(f"the database stops when any host is lost, until there are three: add hosts ({_PAGE})")
+    if hosts := [server.host for server in servers if server.former_copies]:
+        found.append(
+            f"the database on {', '.join(hosts)} was copied anew, and its former data stays in "
+            f"{own_database.STATE / FORMER_DATA} for up to {RETENTION_DAYS} days. If keys are missing, see {_PAGE}"
+        )
+    return found

@@ -16,9 +16,10 @@ from urllib.parse import urlsplit
 import msgspec
 
 import keystead
-from keystead.admin import units
+from keystead.admin import database_upgrade, database_users, units
 from keystead.admin.console import command
 from keystead.admin.health import health_of
+from keystead.admin.own_database import SERVER_UNIT
 from keystead.core.format_level import VERSIONS
 from keystead.errors import ForbiddenError, NotFoundError, UnreachableError
 from keystead.host import production, roles
@@ -77,7 +78,11 @@ def _role(unit: str) -> tuple[str, int]:
 def upgrade_host(*, back: bool, as_json: bool) -> int:
     """Replace the units, and restart each role once the one before is ready; raises OperatorError."""
     _require_host()
+    if not back:
+        database_upgrade.check_server()
     installed = _restore() if back else _renew()
+    if not back:
+        database_users.issue_missing_certificates()
     running = units.run(
         "systemctl", "list-units", "--plain", "--no-legend", "--state=active", "keystead-*"
     ).splitlines()
@@ -89,6 +94,8 @@ def upgrade_host(*, back: bool, as_json: bool) -> int:
             units.run("systemctl", "stop", unit)
         else:
             _restart(unit, begun)
+    if not back and database_upgrade.upgrade_server():  # after its agent, which writes its configuration
+        ordered.append(SERVER_UNIT)
     program = _use(installed)  # last, because an older program could not repeat this command
     BEGUN.unlink(missing_ok=True)
     if as_json:
@@ -128,7 +135,7 @@ def _renew() -> dict[str, str]:
 
 
 def _restore() -> dict[str, str]:
-    """Install the former units."""
+    """Install the former units, except that of the database server: its former Patroni may be unsafe."""
     former = {path.name: path.read_text() for path in sorted(FORMER.glob("*"))}
     if not former:
         raise ForbiddenError("this host has no former units", "install the older version, and have it upgrade the host")
@@ -137,8 +144,8 @@ def _restore() -> dict[str, str]:
     _require_way_back(_program(former))
     for name in units.shipped().keys() - former.keys():
         (units.FOLDER / name).unlink(missing_ok=True)
-    for name, text in former.items():
-        units.write(units.FOLDER / name, text)
+    for name in former.keys() - {SERVER_UNIT}:
+        units.write(units.FOLDER / name, former[name])
     units.reload()
     return former
 

@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin import units
+from keystead.admin import database_users, units
 from keystead.admin.host_options import HostOptions
 from keystead.bootstrap import configured
 from keystead.core.protocols.introductions import CLIENT_USER, INTRODUCTIONS, SERVER_USER, Address, Introduction
@@ -34,7 +34,10 @@ from keystead.services.database.https import LOOPBACK
 INSTALL: Final = "systemctl mask etcd postgresql && apt-get install --no-install-recommends etcd-server postgresql"
 """Masked, because the packages would start servers of their own, and etcd one that lets everybody in."""
 INSTALL_PATRONI: Final = "deploy/systemd/install patroni"
-UNITS: Final = ("keystead-database.service", "keystead-database-server.service")
+SERVER_UNIT: Final = "keystead-database-server.service"
+UNITS: Final = ("keystead-database.service", SERVER_UNIT)
+CONFIGURATION: Final = production.CONFIGURATION / f"{roles.DATABASE}.toml"
+"""That of the agent. Only hosts with a server have it."""
 PATIENCE: Final = 120.0
 """Seconds in which a new database accepts connections."""
 _VERSIONS: Final = Path("/usr/lib/postgresql")
@@ -69,6 +72,7 @@ def set_up(incoming: Path, domain: str, options: HostOptions, *, is_first: bool)
     prepared = incoming / _PREPARED
     if not (own_database.STATE / files.INTRODUCTION).exists():
         _prepare(incoming, DomainId(bytes.fromhex(domain)), options, is_first=is_first)
+        database_users.discard_certificates()
         (prepared / roles.DATABASE).rename(own_database.STATE)  # systemd gives it to the unit's user
         sync_names(own_database.STATE.parent)
     elif not prepared.exists():
@@ -80,9 +84,9 @@ def set_up(incoming: Path, domain: str, options: HostOptions, *, is_first: bool)
         folder.mkdir(exist_ok=True)
         folder.chmod(0o755)  # the agent starts before the other files are placed
     shutil.chown(own_database.PUBLIC, SERVER_USER)
-    file = production.CONFIGURATION / f"{roles.DATABASE}.toml"
-    if not file.exists():
-        units.write(file, configuration.dump(_configuration()))
+    database_users.issue_missing_certificates()
+    if not CONFIGURATION.exists():
+        units.write(CONFIGURATION, configuration.dump(_configuration()))
     if is_first:
         units.reload()
         units.run("systemctl", "start", *UNITS)

@@ -3,6 +3,9 @@
 import asyncio
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
+
+import msgspec
 
 from keystead.bootstrap.configured import pinned_domain
 from keystead.bootstrap.serving import Log, run, until_stopped
@@ -16,14 +19,19 @@ from keystead.host import other_hosts, roles
 from keystead.host.configuration import load
 from keystead.host.role_configuration import DatabaseConfiguration
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain_directory import DomainDirectory
+from keystead.persistence.domain_directory import DomainDirectory, format_level
 from keystead.persistence.postgresql import PostgresqlDatabase
 from keystead.primitives.process import harden_process
 from keystead.services.database.agent import Agent
 from keystead.services.database.files import INTRODUCTION, Folders
-from keystead.services.database.patroni import SUPERUSER
+from keystead.services.database.grants import GrantKeeper
+from keystead.services.database.health_monitor import DISK_REQUEST
+from keystead.services.database.patroni import READER, SUPERUSER
 from keystead.transport.exchange import RequestConnection
 from keystead.transport.unix import UnixNetwork
+
+_FORMAT_LEVEL: Final = 4
+"""From this level on, agents exchange more than their introductions."""
 
 
 def serve(config: Path) -> int:
@@ -51,28 +59,34 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
     domain = _Domain(configuration, own.domain.hex(), log)
     place = f"host={folders.sockets}&port={POSTGRESQL_PORT}&sslmode=disable&target_session_attrs=any"
     server = PostgresqlDatabase(f"postgresql://{SUPERUSER}@/postgres?{place}")
+    repository = PostgresqlDatabase(f"postgresql://{SUPERUSER}@/keystead?{place}&search_path=pg_catalog")
+    reader = PostgresqlDatabase(f"postgresql://{READER}@/keystead?{place}")
 
-    async def introduce(_: bytes) -> bytes:
-        return introduction
+    async def respond(request: bytes) -> bytes:
+        return msgspec.msgpack.encode(agent.monitor.measure_disk()) if request == DISK_REQUEST else introduction
 
     async def monitoring_report() -> Report:
         return agent.report()
 
-    listener = await network.listen(configuration.listen, lambda: RequestConnection(introduce, lambda _: None))
+    listener = await network.listen(configuration.listen, lambda: RequestConnection(respond, lambda _: None))
     async with (
         watched(monitoring_report, clock, configuration.monitoring, group_may_connect=group),
         asyncio.TaskGroup() as tasks,
     ):
         lasting = (
-            agent.run(domain.state, domain.other_agents),
+            agent.run(domain.state, domain.other_agents, domain.is_upgraded),
+            agent.maintain_users(GrantKeeper(repository)),
             agent.end_strangers(server),
-            agent.remove_expired_copies(clock),
+            agent.remove_expired_copies(clock, reader),
+            agent.monitor.watch_servers(agent.list_hosts),
+            agent.monitor.watch_disks(lambda: domain.other_agents() if domain.is_upgraded() else {}),
         )
         running = [tasks.create_task(one) for one in lasting]
         await until_stopped()
         for task in running:
             task.cancel()
-    server.abandon()
+    for database in (server, repository, reader):
+        database.abandon()
     await listener.close()
 
 
@@ -95,6 +109,13 @@ class _Domain:
         except (Refusal, OSError) as error:
             self._log.rarely("error", "domain_directory_not_followed", reason=str(error))
         return self._directory.state
+
+    def is_upgraded(self) -> bool:
+        """Return whether every agent knows the messages of this version."""
+        try:
+            return format_level(HostDisk(Path(self._configuration.domain_directory))) >= _FORMAT_LEVEL
+        except (OperatorError, OSError):
+            return False
 
     def other_agents(self) -> dict[str, str]:
         """Return the addresses at which the link leads to the agents of other hosts, by name."""

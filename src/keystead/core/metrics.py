@@ -269,6 +269,16 @@ DATABASE_SERVER: Final = _metric(
     "host",
     "standing",
 )
+_database_agent = partial(_metric, "database agent", "gauge")
+DATABASE_PATRONI_SAFE: Final = _database_agent(
+    "keystead_database_patroni_safe", "0 if a host's Patroni can lose keys in a failover, else 1", "host", "version"
+)
+DATABASE_DISK_FREE: Final = _database_agent(
+    "keystead_database_disk_free_bytes", "Free space on the disk of each host's server", "host"
+)
+DATABASE_FORMER_COPIES: Final = _database_agent(
+    "keystead_database_former_copies", "Data directories that each host's server has set aside", "host"
+)
 
 _link = partial(_metric, "link")
 HOST_CONNECTED: Final = _link(

@@ -19,7 +19,7 @@ from urllib.parse import parse_qs, urlencode, urlsplit
 import asyncpg
 
 from keystead.errors import OperatorError, RepositoryUnavailable
-from keystead.persistence import database, schema
+from keystead.persistence import database, schema, service_users
 from keystead.persistence.grouped_writes import GroupedWrites
 from keystead.primitives.randomness import SystemRandomness
 
@@ -364,6 +364,9 @@ def each_server(url: str) -> list[str]:
     user, at, hosts = parts.netloc.rpartition("@")
     chosen = parse_qs(parts.query)
     if file := chosen.pop("servers", None):
+        if active := service_users.find_active_user(Path(file[-1]), Path(chosen.get("sslcert", [""])[-1])):
+            user, credentials = active
+            chosen |= {"sslcert": [str(credentials)], "sslkey": [str(credentials)]}
         parts = parts._replace(query=urlencode(chosen, doseq=True))
         return [parts._replace(netloc=f"{user}{at}{one}").geturl() for one in _listed(Path(file[-1]))]
     if hosts:
@@ -416,6 +419,7 @@ class _Servers:
         """
         untried = self._in_order()
         connecting: dict[asyncio.Task[Connection], str] = {}
+        refusal: Exception | None = None
         try:
             while True:
                 if untried:
@@ -429,9 +433,11 @@ class _Servers:
                 tried = connecting.pop(task)
                 try:
                     connection = task.result()
-                except _PASSING:
+                except (*_PASSING, asyncpg.InvalidAuthorizationSpecificationError) as error:
+                    # A standby that is behind may not have the user yet. If no server accepts it, that is the error.
+                    refusal = refusal if isinstance(error, _PASSING) else error
                     if not (untried or connecting):
-                        raise
+                        raise refusal or error from None
                 else:
                     self.preferred = tried
                     return connection

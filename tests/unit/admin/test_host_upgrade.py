@@ -47,6 +47,8 @@ def commands(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     monkeypatch.setattr(host_upgrade, "BEGUN", tmp_path / "upgrade.json")
     monkeypatch.setattr(host_upgrade, "PROGRAM", tmp_path / "keystead")
     monkeypatch.setattr(host_upgrade.production, "DOMAIN", tmp_path / "domain")
+    monkeypatch.setattr(host_upgrade.database_upgrade, "CONFIGURATION", tmp_path / "database.toml")
+    monkeypatch.setattr(host_upgrade.database_users.own_database, "STATE", tmp_path / "database")
     monkeypatch.setattr(host_upgrade, "_require_host", lambda: None)
     monkeypatch.setattr(host_upgrade, "_problems", lambda _: set())
     (tmp_path / "program").write_text("")
@@ -76,6 +78,15 @@ def test_roles_are_upgraded_in_order_and_back_in_the_reverse_one(commands: list[
     assert restarted(commands) == IN_ORDER[::-1]
     assert {path.name: path.read_text() for path in (tmp_path / "units").iterdir()} == dict.fromkeys(OLD_UNITS, before)
     assert (tmp_path / "keystead").readlink() == tmp_path / "program"
+
+
+@pytest.mark.usefixtures("commands")
+def test_the_way_back_keeps_the_safe_patroni(tmp_path: Path) -> None:
+    unit = tmp_path / "units" / "keystead-database-server.service"
+    unit.write_text("[Service]\nExecStart=/usr/bin/patroni patroni.yml\n")
+    for back in (False, True):
+        host_upgrade.upgrade_host(back=back, as_json=True)
+        assert "/opt/keystead-patroni" in unit.read_text()
 
 
 def test_roles_that_the_older_version_lacks_are_stopped(commands: list[str], monkeypatch: pytest.MonkeyPatch) -> None:

@@ -52,9 +52,11 @@ def test_an_invitation_names_no_file_of_a_role() -> None:
     assert production.without_password(of_role) == URL
 
 
-def report(**standings: str) -> Report:
-    """Return what an agent reports."""
-    return Report("", tuple(metrics.DATABASE_SERVER.sample(1, *one) for one in standings.items()))
+def report(*further: metrics.Sample, version: str | None = "4.1.5", **standings: str) -> Report:
+    """Return what an agent reports. That of version 0.3 tells no version of Patroni."""
+    samples = [metrics.DATABASE_SERVER.sample(1, *one) for one in standings.items()]
+    samples += [metrics.DATABASE_PATRONI_SAFE.sample(1, host, version) for host in standings if version]
+    return Report("", (*samples, *further))
 
 
 def test_status_names_each_server_and_what_is_wrong() -> None:
@@ -66,6 +68,28 @@ def test_status_names_each_server_and_what_is_wrong() -> None:
     assert [one.what for one in database_servers.problems(report(a="away", b="primary", c="behind"))] == [
         "the database has no server on a",
         "the server on c lacks changes",
+        "the database has no synchronous standby, so changes wait and no server can take over",
     ]
     for agent in (None, Report("etcd does not answer", ())):
         assert len(list(database_servers.problems(agent))) == 1
+
+
+@pytest.mark.parametrize(
+    ("agent", "told"),
+    [
+        (report(a="primary", b="standby"), "no synchronous standby"),
+        (report(a="synchronous", b="standby"), "no primary"),
+        (report(a="primary", version="3.0.2"), "on a runs Patroni 3.0.2, which can lose keys"),
+        (report(a="primary", version=None), "on a may run a Patroni that loses keys"),
+        (report(metrics.DATABASE_DISK_FREE.sample(5 << 20, "a"), a="primary"), "the disk of a is full: 5 MiB"),
+    ],
+)
+def test_status_names_what_endangers_the_database(agent: Report, told: str) -> None:
+    (problem,) = database_servers.problems(agent)
+    assert told in problem.what
+
+
+def test_status_warns_of_data_that_was_set_aside() -> None:
+    agent = report(metrics.DATABASE_FORMER_COPIES.sample(1, "c"), a="primary", b="synchronous", c="standby")
+    (warning,) = database_servers.warnings(database_servers.servers_in(agent))
+    assert "on c was copied anew" in warning

@@ -76,6 +76,7 @@ def test_every_sync_of_a_running_role_is_a_step() -> None:
         "host/synchronous_files.py",
         "admin/backup/archive.py",
         "admin/backup/taking.py",
+        "admin/database_users.py",
         "admin/own_database.py",
         "admin/placing.py",
         "admin/production_host.py",

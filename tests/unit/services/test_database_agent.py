@@ -23,7 +23,7 @@ MEMBERS = [
 def steps_after(states: list[DomainState], folder: Path, monkeypatch: pytest.MonkeyPatch) -> list[Step]:
     """Return what etcd was told by agents of which each saw one state, and began with the files of the one before."""
     etcd, patroni = AsyncMock(), AsyncMock()
-    etcd.members.return_value, patroni.servers.return_value = MEMBERS, []
+    etcd.members.return_value = MEMBERS
     monkeypatch.setattr(agent, "Etcd", lambda *_: etcd)
     monkeypatch.setattr(agent.patroni, "Patroni", lambda *_: patroni)
     monkeypatch.setattr(agent, "exchange", AsyncMock(return_value=B.signed()))
@@ -32,7 +32,7 @@ def steps_after(states: list[DomainState], folder: Path, monkeypatch: pytest.Mon
     for state in states:
         one = agent.Agent(A.introduction, folders, disk, disk, Mock(), Mock())
         with pytest.raises(EOFError):
-            asyncio.run(one.run(Mock(side_effect=[state, EOFError]), lambda: {"host-b": "its agent"}))
+            asyncio.run(one.run(Mock(side_effect=[state, EOFError]), lambda: {"host-b": "its agent"}, lambda: False))
     return [call.args[0] for call in etcd.take.call_args_list]
 
 

@@ -4,48 +4,38 @@ import asyncio
 import shutil
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Final, Literal, Protocol
+from typing import Final
 
 import msgspec
 
-from keystead.core import database_hosts, metrics
-from keystead.core.database_hosts import POSTGRESQL_PORT, Host
+from keystead.core import database_hosts
+from keystead.core.database_hosts import POSTGRESQL_PORT
 from keystead.core.domain.state import DomainState
 from keystead.core.ports import Clock, Disk, Network
-from keystead.core.protocols.introductions import Introduction
+from keystead.core.protocols.introductions import CLIENT_USER, Introduction
 from keystead.core.protocols.monitoring import Report
 from keystead.errors import PeerUnavailable, Refusal, RepositoryUnavailable
 from keystead.persistence.database import Queries
 from keystead.primitives.digest import sha256
 from keystead.services.database import files, former_data, patroni
+from keystead.services.database.client_certificates import ClientCertificates
 from keystead.services.database.etcd import Etcd
+from keystead.services.database.event_log import EventLog
+from keystead.services.database.grants import GrantKeeper
+from keystead.services.database.health_monitor import HealthMonitor
 from keystead.transport.exchange import exchange
 
 LOOK: Final = 1.0
 """Seconds between two rounds."""
 CLEANUP_INTERVAL_SECONDS: Final = 30.0
 _END_STRANGERS: Final = """
-SELECT pg_terminate_backend(pid) FROM pg_stat_ssl
-WHERE client_dn IS NOT NULL AND substring(client_dn FROM 'O=([0-9a-f]+)') <> ALL (string_to_array(?, ','))
+SELECT pg_terminate_backend(pid) FROM (
+    SELECT pid, usename, substring(client_dn FROM 'O=([0-9a-f]+)') AS signer
+    FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE client_dn IS NOT NULL
+) AS session
+WHERE signer <> ALL (string_to_array(?, ',')) OR (usename = ? AND signer = ANY (string_to_array(?, ',')))
 """
 """PostgreSQL looks at a certificate only when a connection begins."""
-
-
-class EventLog(Protocol):
-    """The log of the agent."""
-
-    def info(self, event: str, **fields: object) -> None:
-        """Log a normal event."""
-
-    def rarely(self, level: Literal["warning", "error"], event: str, /, **fields: object) -> None:
-        """Log an event that may repeat at every attempt."""
-
-
-class _Accepted(msgspec.Struct, frozen=True):
-    """The other hosts, and the version of the domain at which the last one was accepted."""
-
-    version: int = 0
-    hosts: tuple[Host, ...] = ()
 
 
 class Agent:
@@ -61,23 +51,31 @@ class Agent:
         self._network = network
         self._log = log
         self._etcd, self._patroni = Etcd(own, folders), patroni.Patroni(own, folders)
-        stored = disk.read(files.HOSTS)
-        self._accepted = _Accepted() if stored is None else msgspec.msgpack.decode(stored, type=_Accepted)
+        self._accepted = files.read_accepted_hosts(disk)
         self._in_etcd: set[str] = set()
         self._is_reloaded = False
-        self._standings: Mapping[str, patroni.Standing] = {}
+        self._clients = ClientCertificates(own, folders, disk, public, log)
+        self.monitor = HealthMonitor(own, folders, network, log)
         self._problem = "it has just started"
 
     def report(self) -> Report:
-        """Return what each host's server is good for, or why that is unknown."""
-        samples = [metrics.DATABASE_SERVER.sample(1, *one) for one in self._standings.items()]
-        return Report(self._problem, tuple(samples))
+        """Return the metrics of all servers, and the problem of this one if it has any."""
+        return Report(self._problem, tuple(self.monitor.list_samples()))
 
-    async def run(self, domain: Callable[[], DomainState | None], others: Callable[[], Mapping[str, str]]) -> None:
+    def list_hosts(self) -> list[Introduction]:
+        """Return this host and the others that it has accepted."""
+        return self._all
+
+    async def run(
+        self,
+        domain: Callable[[], DomainState | None],
+        others: Callable[[], Mapping[str, str]],
+        is_upgraded: Callable[[], bool],
+    ) -> None:
         """Work until cancelled.
 
         ``domain`` returns its newest state, None before the host is complete. ``others`` returns the addresses of the
-        other hosts' agents by name.
+        other hosts' agents by name. ``is_upgraded`` returns whether all hosts know a certificate for each role.
         """
         try:
             while True:
@@ -86,26 +84,45 @@ class Agent:
                 is_usable = state is not None and state.version >= self._accepted.version
                 try:
                     await self._look(state if is_usable else None, agents)
+                    if self._clients.is_active() or is_upgraded():
+                        await self._clients.synchronize(self._etcd, self._all)
                 except PeerUnavailable as error:
-                    self._problem, self._standings = str(error), {}
+                    self._problem = str(error)
+                except OSError as error:  # on a full disk, to end would also end etcd and the handover
+                    self._problem = f"it cannot write its files or start etcd: {error.strerror}"
                 await asyncio.sleep(LOOK)
         finally:
             await self._etcd.stop()
 
     async def end_strangers(self, server: Queries) -> None:
-        """End the connections of hosts that have left with this host's PostgreSQL, until cancelled."""
+        """End the connections whose certificates this host's PostgreSQL no longer admits, until cancelled."""
         while True:
+            signers, revoked = ",".join(host.signer.hex() for host in self._all), ",".join(self._clients.list_revoked())
             with suppress(RepositoryUnavailable):
-                await server.fetch(_END_STRANGERS, (",".join(one.signer.hex() for one in self._all),))
+                await server.fetch(_END_STRANGERS, (signers, CLIENT_USER, revoked))
             await asyncio.sleep(LOOK)
 
-    async def remove_expired_copies(self, clock: Clock) -> None:
+    async def maintain_users(self, grants: GrantKeeper) -> None:
+        """Keep the users of the services up to date, and have this host's roles log in as these, until cancelled."""
+        while True:
+            standings = self.monitor.standings
+            with suppress(RepositoryUnavailable, OSError):
+                if await grants.renew():
+                    self._log.info("grants_renewed")
+                if not self._clients.is_active() and "primary" in standings.values() and await grants.has_grants():
+                    serving = [host for host in self._all if standings.get(host.name) not in {"away", "behind"}]
+                    self._clients.activate_if_admitted(serving)
+            await asyncio.sleep(LOOK)
+
+    async def remove_expired_copies(self, clock: Clock, server: Queries) -> None:
         """Keep the former data directories of this host within their limits, until cancelled."""
         while True:
             copies = await asyncio.to_thread(former_data.list_copies, self._folders.own / files.FORMER_DATA)
-            for copy in former_data.select_expired(copies, clock.now(), shutil.disk_usage(self._folders.own).total):
-                await asyncio.to_thread(shutil.rmtree, copy.path, ignore_errors=True)
-                self._log.info("former_data_removed", path=str(copy.path))
+            expired = former_data.select_expired(copies, clock.now(), shutil.disk_usage(self._folders.own).total)
+            if expired and not await _may_lack_changes(server):
+                for copy in expired:
+                    await asyncio.to_thread(shutil.rmtree, copy.path, ignore_errors=True)
+                    self._log.info("former_data_removed", path=str(copy.path))
             await asyncio.sleep(CLEANUP_INTERVAL_SECONDS)
 
     @property
@@ -139,7 +156,7 @@ class Agent:
             except Refusal as refusal:
                 self._log.rarely("warning", "introduction_refused", host=name, reason=str(refusal))
             else:
-                self._store(_Accepted(state.version, (*self._accepted.hosts, host)))
+                self._store(files.AcceptedHosts(state.version, (*self._accepted.hosts, host)))
         return set(answered)
 
     async def _ask(self, address: str) -> bytes | None:
@@ -152,7 +169,7 @@ class Agent:
     ) -> None:
         hosts = tuple(database_hosts.trusted(members, self._accepted.hosts, state))
         if hosts != self._accepted.hosts:
-            self._store(_Accepted(state.version, hosts))
+            self._store(files.AcceptedHosts(state.version, hosts))
         step = database_hosts.next_step(members, hosts, state, answering)
         if step is not None:
             try:
@@ -163,28 +180,29 @@ class Agent:
                 self._log.info("members_changed", action=step.action, host=step.host.name)
 
     async def _tend_patroni(self, *, is_alone: bool) -> None:
-        servers = await self._patroni.servers()
+        status = await self._patroni.fetch_status()
         # Not earlier: Patroni would write into a data directory that is still being made.
-        if not self._is_reloaded and any(one.name == self._own.name and one.is_running for one in servers):
+        if not self._is_reloaded and status.is_running:
             await self._patroni.reload()
             self._is_reloaded = True
-        found = {server.name: server.standing for server in servers}
+        found = self.monitor.standings
         # Not before there is one: while the second host copies the database, changes would wait.
         require_standby = False if is_alone else True if "synchronous" in found.values() else None
         if "primary" in found.values() or require_standby is not None:  # before that, there may be no settings yet
             changed = await self._patroni.update_settings(require_standby=require_standby)
             if changed:
                 self._log.info("settings_changed", settings=sorted(changed))
-        self._problem, self._standings = "", {one.name: found.get(one.name, "away") for one in self._all}
+        self._problem = ""
 
-    def _store(self, accepted: _Accepted) -> None:
+    def _store(self, accepted: files.AcceptedHosts) -> None:
         self._disk.write(files.HOSTS, msgspec.msgpack.encode(accepted))
         self._accepted = accepted
 
     def _write_certificates(self) -> bool:
-        """Write whom etcd, PostgreSQL and the roles trust; return whether that has changed."""
+        """Write whom etcd, PostgreSQL and the roles trust; return whether the servers have changed."""
         servers = b"".join(one.server_certificate for one in self._all)
-        _renew(self._disk, files.CLIENTS, servers + b"".join(one.client_certificate for one in self._all))
+        if _renew(self._disk, files.CLIENTS, servers + b"".join(self._clients.list_trusted(self._all))):
+            self._is_reloaded = False
         return _renew(self._public, files.SERVERS, servers)
 
     def _write_servers(self) -> None:
@@ -201,6 +219,15 @@ class Agent:
                 self._disk.remove(former)
         addresses = "".join(f"{one.address}:{POSTGRESQL_PORT}\n" for one in self._all)
         _renew(self._public, files.ADDRESSES, addresses.encode())
+
+
+async def _may_lack_changes(server: Queries) -> bool:
+    """Return True if this host's server cannot be read, or has changes on record that were lost and are not back."""
+    try:
+        ((has_table,),) = await server.fetch("SELECT to_regclass('lost_changes') IS NOT NULL")
+        return bool(has_table and await server.fetch("SELECT 1 FROM lost_changes WHERE recovered = 0 LIMIT 1"))
+    except RepositoryUnavailable:
+        return True
 
 
 def _renew(disk: Disk, name: str, content: bytes) -> bool:

@@ -42,6 +42,15 @@ class _List(msgspec.Struct, frozen=True):
     members: list[_Listed]
 
 
+class _KeyValue(msgspec.Struct, frozen=True):
+    key: bytes
+    value: bytes = b""
+
+
+class _Range(msgspec.Struct, frozen=True):
+    kvs: list[_KeyValue] = []
+
+
 class Etcd:
     """This host's member. Owned by one event loop."""
 
@@ -92,6 +101,17 @@ class Etcd:
         adding = {"peerURLs": [member_url(step.host)], "isLearner": True}
         body = adding if step.action == "add" else {"ID": str(step.member)}
         await self._local.send("POST", f"/v3/cluster/member/{step.action}", body)
+
+    async def read_prefix(self, prefix: str) -> dict[str, bytes]:
+        """Return this member's values, which may be stale, by the rest of their keys; raises PeerUnavailable."""
+        start = prefix.encode()
+        request = {"key": start, "range_end": start + b"\xff", "serializable": True}
+        found = await self._local.ask("POST", "/v3/kv/range", _Range, request)
+        return {entry.key.removeprefix(start).decode(errors="replace"): entry.value for entry in found.kvs}
+
+    async def put(self, key: str, value: bytes) -> None:
+        """Store a value; raises PeerUnavailable."""
+        await self._local.send("POST", "/v3/kv/put", {"key": key.encode(), "value": value})
 
     async def _members_with_this(self, others: Iterable[Introduction]) -> Sequence[Member]:
         folders = self._folders

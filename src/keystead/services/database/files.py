@@ -5,6 +5,9 @@ from typing import Final
 
 import msgspec
 
+from keystead.core.database_hosts import Host
+from keystead.core.ports import Disk
+
 INTRODUCTION: Final = "introduction"
 CERTIFICATE: Final = "server.pem"
 KEY: Final = "server.key"
@@ -14,6 +17,8 @@ HOSTS: Final = "hosts"
 """The other hosts that the agent has accepted."""
 CLIENTS: Final = "clients.pem"
 """The certificates that PostgreSQL accepts."""
+CLIENT_RECORDS: Final = "client-records"
+"""What each host has published about the certificates of its roles."""
 PATRONI: Final = "patroni.yml"
 DATA: Final = "postgresql"
 """The data directory of PostgreSQL."""
@@ -22,6 +27,19 @@ FORMER_DATA: Final = "former-data"
 ADDRESSES: Final = "addresses"
 SERVERS: Final = "servers.pem"
 """These two are public: the roles find the servers by them."""
+
+
+class AcceptedHosts(msgspec.Struct, frozen=True):
+    """The other hosts, and the version of the domain at which the last one was accepted."""
+
+    version: int = 0
+    hosts: tuple[Host, ...] = ()
+
+
+def read_accepted_hosts(disk: Disk) -> AcceptedHosts:
+    """Return the content of the file ``HOSTS``."""
+    stored = disk.read(HOSTS)
+    return AcceptedHosts() if stored is None else msgspec.msgpack.decode(stored, type=AcceptedHosts)
 
 
 class Folders(msgspec.Struct, frozen=True):

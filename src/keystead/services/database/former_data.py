@@ -35,14 +35,18 @@ def format_name(now_ms: int) -> str:
     return datetime.fromtimestamp(now_ms / 1000, UTC).strftime(_NAME_FORMAT)
 
 
-def list_copies(folder: Path) -> list[FormerCopy]:
+def list_paths(folder: Path) -> list[Path]:
     """Return the copies in a folder, oldest first. One that an operator has renamed is not listed, and so stays."""
+    return sorted(path for path in folder.glob("*") if _NAME.fullmatch(path.name))
+
+
+def list_copies(folder: Path) -> list[FormerCopy]:
+    """Return the same with their ages and sizes."""
     copies = []
-    for path in sorted(folder.glob("*")):
-        if _NAME.fullmatch(path.name):
-            with suppress(ValueError):
-                time = datetime.strptime(path.name, _NAME_FORMAT).replace(tzinfo=UTC)
-                copies.append(FormerCopy(path, round(time.timestamp() * 1000), measure_size(path)))
+    for path in list_paths(folder):
+        with suppress(ValueError):
+            time = datetime.strptime(path.name, _NAME_FORMAT).replace(tzinfo=UTC)
+            copies.append(FormerCopy(path, round(time.timestamp() * 1000), measure_size(path)))
     return copies
 
 

@@ -1,24 +1,24 @@
 """Configures this host's Patroni, which runs PostgreSQL in a unit of its own, and asks it about all servers."""
 
+import asyncio
 import shlex
 import sys
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final
 
-import msgspec
-
+from keystead.core.database_health import ServerStatus
 from keystead.core.database_hosts import LOCAL_ETCD_PORT, PATRONI_PORT, POSTGRESQL_PORT
 from keystead.core.protocols.introductions import CLIENT_USER, SERVER_USER, Introduction
+from keystead.errors import PeerUnavailable
+from keystead.persistence import service_users
 from keystead.services.database.files import CLIENTS, DATA, Folders
 from keystead.services.database.https import LOOPBACK, JsonServer
 
-Standing: TypeAlias = Literal["primary", "synchronous", "standby", "behind", "away"]
-
 PROGRAM: Final = "/opt/keystead-patroni/bin/patroni"
 SUPERUSER: Final = "postgres"
+READER: Final = service_users.format_user_name("cryptography")
+"""The user as which the agent reads the repository."""
 _REPLICATOR: Final = "replicator"
-_BEHIND: Final = 16 << 20
-"""Bytes of the log that a standby which streams does not lack."""
 _FIRST_STATEMENTS: Final = (
     f"CREATE USER {CLIENT_USER} IN ROLE pg_monitor",
     f"CREATE DATABASE keystead OWNER {CLIENT_USER} TEMPLATE template0",
@@ -105,6 +105,7 @@ def _postgresql(own: Introduction, folders: Folders) -> dict[str, Any]:
         "sslcert": folders.certificate,
         "sslkey": folders.key,
     }
+    clients = [CLIENT_USER, *map(service_users.format_user_name, service_users.ROLES)]
     return {
         "listen": f"0.0.0.0:{POSTGRESQL_PORT}",
         "connect_address": f"{own.address}:{POSTGRESQL_PORT}",
@@ -127,11 +128,11 @@ def _postgresql(own: Introduction, folders: Folders) -> dict[str, Any]:
         "pg_hba": [
             "local all all peer map=servers",
             "local replication all peer map=servers",
-            f"hostssl keystead {CLIENT_USER} all cert",
+            f"hostssl keystead {','.join(clients)} all cert",
             f"hostssl all {SUPERUSER},{_REPLICATOR} all cert map=servers",
             f"hostssl replication {_REPLICATOR} all cert map=servers",
         ],
-        "pg_ident": [f"servers {SERVER_USER} {user}" for user in (SUPERUSER, _REPLICATOR)],
+        "pg_ident": [f"servers {SERVER_USER} {user}" for user in (SUPERUSER, _REPLICATOR, READER)],
         "parameters": {
             "unix_socket_directories": str(folders.sockets),
             "ssl": "on",
@@ -147,48 +148,48 @@ def _postgresql(own: Introduction, folders: Folders) -> dict[str, Any]:
     }
 
 
-class Server(msgspec.Struct, frozen=True):
-    """A server as Patroni tells it."""
+class StatusProbe:
+    """Asks the Patroni of each host about its own server."""
 
-    name: str
-    role: str
-    state: str = ""
-    lag: int | str = 0
+    def __init__(self, folders: Folders) -> None:
+        self._folders = folders
+        self._servers: dict[Introduction, JsonServer] = {}
 
-    @property
-    def is_running(self) -> bool:
-        """Whether PostgreSQL accepts connections."""
-        return self.state in {"running", "streaming", "in archive recovery"}
+    async def fetch_statuses(self, hosts: Sequence[Introduction]) -> dict[str, ServerStatus]:
+        """Return the status of each host that answers, by name."""
+        self._servers = {host: self._servers.get(host) or self._make_client(host) for host in hosts}
+        statuses = await asyncio.gather(*(self._fetch_status(self._servers[host]) for host in hosts))
+        return {host.name: status for host, status in zip(hosts, statuses, strict=True) if status is not None}
 
-    @property
-    def standing(self) -> Standing:
-        """What it is good for."""
-        if not self.is_running:
-            return "behind"
-        if self.role == "leader":
-            return "primary"
-        if self.role == "sync_standby":
-            return "synchronous"
-        return "standby" if isinstance(self.lag, int) and self.lag < _BEHIND else "behind"
+    def _make_client(self, host: Introduction) -> JsonServer:
+        folders = self._folders
+        return JsonServer(host.address, PATRONI_PORT, host.server_certificate, folders.certificate, folders.key)
 
-
-class _Cluster(msgspec.Struct, frozen=True):
-    members: list[Server]
+    async def _fetch_status(self, server: JsonServer) -> ServerStatus | None:
+        try:
+            return await server.ask("GET", "/patroni", ServerStatus)
+        except PeerUnavailable:
+            return None
 
 
 class Patroni:
     """This host's Patroni. Every method raises PeerUnavailable."""
 
     def __init__(self, own: Introduction, folders: Folders) -> None:
+        self._name = own.name
         self._local = JsonServer(LOOPBACK, PATRONI_PORT, own.server_certificate, folders.certificate, folders.key)
 
     async def reload(self) -> None:
         """Have it read its configuration again, and PostgreSQL its certificates."""
         await self._local.send("POST", "/reload")
 
-    async def servers(self) -> Sequence[Server]:
-        """Return the servers whose Patroni runs."""
-        return (await self._local.ask("GET", "/cluster", _Cluster)).members
+    async def fetch_status(self) -> ServerStatus:
+        """Return the status of this host's server."""
+        return await self._local.ask("GET", "/patroni", ServerStatus)
+
+    async def switch_over(self, successor: str) -> None:
+        """Have this host's primary hand over to the synchronous standby."""
+        await self._local.send("POST", "/switchover", {"leader": self._name, "candidate": successor})
 
     async def update_settings(self, *, require_standby: bool | None) -> dict[str, Any]:
         """Bring the shared settings up to date, and return those that were changed.

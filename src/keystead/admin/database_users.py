@@ -1,0 +1,51 @@
+"""Makes the certificate with which each role of this host logs in to the hosts' own database as a user of its own.
+
+All roles get one, also those that the host does not run. So a service that is added later needs no further step.
+"""
+
+import os
+import shutil
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from keystead.core.protocols.introductions import INTRODUCTIONS
+from keystead.host import open_folders, own_database, production
+from keystead.host.system import HostDisk
+from keystead.persistence import service_users
+from keystead.primitives import pinned_certificates
+from keystead.services.database import files
+
+
+def issue_missing_certificates() -> None:
+    """Make the certificates that this host lacks; does nothing on a host without a server. May be repeated."""
+    introduction = HostDisk(own_database.STATE).read(files.INTRODUCTION)
+    if introduction is None:
+        return
+    organization = INTRODUCTIONS.decode(introduction).signer.hex()
+    # The parent folder is the agent's, which could replace this one by a link.
+    with open_folders.made(own_database.PUBLIC / service_users.CREDENTIALS_FOLDER) as folder:
+        os.fchmod(folder, 0o755)  # each key has a mode of its own
+        for role in service_users.ROLES:
+            if not service_users.locate_certificate(own_database.PUBLIC, role).exists():
+                _issue_certificate(role, organization, folder)
+
+
+def discard_certificates() -> None:
+    """Remove what an earlier server of this host has left. A new one does not admit it."""
+    (own_database.PUBLIC / service_users.ACTIVE_MARKER).unlink(missing_ok=True)
+    shutil.rmtree(own_database.PUBLIC / service_users.CREDENTIALS_FOLDER, ignore_errors=True)
+
+
+def _issue_certificate(role: str, organization: str, folder: int) -> None:
+    """Write the key first, so that the agent never publishes a certificate whose key is missing."""
+    certificate, key = pinned_certificates.generate(organization, service_users.format_user_name(role))
+    private_name = service_users.locate_credentials(own_database.PUBLIC, role).name
+    public_name = service_users.locate_certificate(own_database.PUBLIC, role).name
+    with TemporaryDirectory() as name:
+        staging = Path(name)
+        HostDisk(staging).write(private_name, certificate + key)
+        HostDisk(staging, public=True).write(public_name, certificate)
+        shutil.chown(staging / private_name, production.folder_of(role).user)
+        for file_name in (private_name, public_name):
+            open_folders.move_into(folder, staging / file_name, file_name)
+            os.fsync(folder)

@@ -1,0 +1,118 @@
+"""Decides what each server of the hosts' own database is good for, from what the servers say about themselves.
+
+What etcd says about them is not used: it names a dead primary until its lease ends, and for ever without a majority.
+"""
+
+import re
+from collections.abc import Iterable, Mapping
+from typing import Annotated, Final, Literal, TypeAlias
+
+import msgspec
+
+Standing: TypeAlias = Literal["primary", "synchronous", "standby", "behind", "away"]
+
+MIN_SAFE_PATRONI_VERSION: Final = "4.0.6"
+MAX_STANDBY_LAG_BYTES: Final = 16 << 20
+MIN_FREE_DISK_BYTES: Final = 128 << 20
+"""With less, a disk counts as full: PostgreSQL extends its log by 16 MiB at a time, and etcd by 64 MB."""
+
+
+class Software(msgspec.Struct, frozen=True):
+    """The Patroni of a server."""
+
+    version: Annotated[str, msgspec.Meta(pattern=r"\A[0-9][0-9A-Za-z.+-]{0,31}\Z")]
+
+
+class Replica(msgspec.Struct, frozen=True):
+    """A row of a primary's ``pg_stat_replication``."""
+
+    application_name: str | None = None
+    state: str | None = None
+    sync_state: str | None = None
+
+
+class LogPosition(msgspec.Struct, frozen=True):
+    """How far a server is in the write-ahead log: a primary has the first field, a standby the second."""
+
+    location: int | None = None
+    replayed_location: int | None = None
+
+
+class ServerStatus(msgspec.Struct, frozen=True):
+    """The response of a host's Patroni to ``GET /patroni``."""
+
+    patroni: Software
+    state: str | None = None
+    role: str | None = None
+    timeline: int | None = None
+    sync_standby: bool = False
+    """Whether etcd names it as the server that may take over."""
+    xlog: LogPosition = LogPosition()
+    replication: tuple[Replica, ...] = ()
+
+    @property
+    def is_running(self) -> bool:
+        """Whether PostgreSQL accepts connections."""
+        return self.state == "running"
+
+    @property
+    def is_primary(self) -> bool:
+        """Whether it accepts changes. Patroni 3 has another word for that."""
+        return self.is_running and self.role in {"primary", "master"}
+
+
+class DiskStatus(msgspec.Struct, frozen=True, array_like=True):
+    """The state of a server's disk, which its agent sends to the others (``spec/own-database.md``)."""
+
+    free_bytes: Annotated[int, msgspec.Meta(ge=0)]
+    former_copies: Annotated[int, msgspec.Meta(ge=0)]
+    """Number of data directories that were set aside."""
+
+
+def is_safe_patroni(version: str) -> bool:
+    """Return whether this version keeps a primary that was cut off from taking over again."""
+    return _parse_version(version) >= _parse_version(MIN_SAFE_PATRONI_VERSION)
+
+
+def _parse_version(version: str) -> list[int]:
+    return [int(number) for number in re.findall("[0-9]+", version)[:3]]
+
+
+def classify_servers(hosts: Iterable[str], statuses: Mapping[str, ServerStatus]) -> dict[str, Standing]:
+    """Return the standing of each host. ``statuses`` has those that have answered."""
+    primaries = [name for name, status in statuses.items() if status.is_primary]
+    # A former primary may not have noticed its successor yet.
+    primary = max(primaries, key=lambda name: statuses[name].timeline or 0, default="")
+    return {
+        name: "primary" if name == primary else _classify_standby(name, statuses.get(name), statuses.get(primary))
+        for name in hosts
+    }
+
+
+def _classify_standby(name: str, status: ServerStatus | None, primary: ServerStatus | None) -> Standing:
+    if status is None:
+        return "away"
+    if not status.is_running or status.is_primary:
+        return "behind"
+    if primary is None:
+        return "synchronous" if status.sync_standby else "standby"
+    modes = {row.sync_state for row in primary.replication if (row.application_name, row.state) == (name, "streaming")}
+    if "sync" in modes and status.sync_standby:
+        return "synchronous"
+    lag_bytes = (primary.xlog.location or 0) - (status.xlog.replayed_location or 0)
+    return "standby" if modes and lag_bytes < MAX_STANDBY_LAG_BYTES else "behind"
+
+
+def find_host(standings: Mapping[str, Standing], standing: Standing) -> str | None:
+    """Return a host with this standing, if there is one."""
+    return next((name for name, found in standings.items() if found == standing), None)
+
+
+def should_hand_over(host: str, standings: Mapping[str, Standing], disks: Mapping[str, DiskStatus]) -> bool:
+    """Return whether a host has the primary on a full disk, and the standby that would take over is better off."""
+    successor = find_host(standings, "synchronous")
+    if standings.get(host) != "primary" or successor is None or host not in disks:
+        return False
+    # The margin keeps two hosts whose disks fill alike from handing over to each other in turn.
+    has_space = successor not in disks or disks[successor].free_bytes >= 2 * MIN_FREE_DISK_BYTES
+    return disks[host].free_bytes < MIN_FREE_DISK_BYTES and has_space

@@ -1,0 +1,131 @@
+"""Replaces the one certificate that a host's roles share by one for each role (``spec/own-database.md``, section 4).
+
+Hosts tell each other through etcd, which only the servers can write. They are superusers already, so nothing is signed.
+"""
+
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from keystead.core.ports import Disk
+from keystead.core.protocols.introductions import Introduction
+from keystead.errors import FormatError
+from keystead.persistence import service_users
+from keystead.primitives.digest import sha256
+from keystead.primitives.pinned_certificates import require_subject
+from keystead.services.database import files
+from keystead.services.database.etcd import Etcd
+from keystead.services.database.event_log import EventLog
+
+_KEY_PREFIX: Final = "/keystead/clients/"
+
+
+class ClientRecord(msgspec.Struct, frozen=True):
+    """The certificates of a host's roles, and its progress in switching to them."""
+
+    certificates: dict[str, bytes]
+    """PEM, by role."""
+    admitted: list[bytes]
+    """The digest of each host's certificates that this host's server admits."""
+    is_shared_revoked: bool
+    """Whether its roles have stopped using the clients' certificate of its introduction."""
+
+    @property
+    def digest(self) -> bytes:
+        """Identifies the certificates."""
+        return sha256(b"".join(pem for _, pem in sorted(self.certificates.items())))
+
+
+def decode_record(encoded: bytes, host: Introduction) -> ClientRecord:
+    """Return a host's record; raises FormatError unless each certificate is for its role on that host alone."""
+    try:
+        record = msgspec.msgpack.decode(encoded, type=ClientRecord)
+    except msgspec.DecodeError:
+        raise FormatError("not a record of client certificates") from None
+    for role, pem in record.certificates.items():
+        require_subject(pem, host.signer.hex(), service_users.format_user_name(role))
+    return record
+
+
+class ClientCertificates:
+    """The records of all hosts, by the hexadecimal id of their coordinator. Owned by one event loop."""
+
+    def __init__(self, own: Introduction, folders: files.Folders, disk: Disk, public: Disk, log: EventLog) -> None:
+        """Begin with the stored records, since PostgreSQL may run while etcd does not."""
+        self._own = own
+        self._folders = folders
+        self._disk, self._public = disk, public
+        self._log = log
+        stored = disk.read(files.CLIENT_RECORDS)
+        self._records = {} if stored is None else msgspec.msgpack.decode(stored, type=dict[str, ClientRecord])
+
+    def list_trusted(self, hosts: Sequence[Introduction]) -> list[bytes]:
+        """Return the certificates of roles that PostgreSQL admits."""
+        trusted = []
+        for host in hosts:
+            record = self._records.get(host.signer.hex())
+            if record is None or not record.is_shared_revoked:
+                trusted.append(host.client_certificate)
+            if record is not None:
+                trusted += record.certificates.values()
+        return trusted
+
+    def list_revoked(self) -> list[str]:
+        """Return the hosts whose shared certificate is no longer admitted."""
+        return [signer for signer, record in self._records.items() if record.is_shared_revoked]
+
+    async def synchronize(self, etcd: Etcd, hosts: Sequence[Introduction]) -> None:
+        """Publish this host's record, and take over those of all hosts; raises PeerUnavailable.
+
+        Call it only when PostgreSQL has been given the result of ``list_trusted``: the record says so.
+        """
+        published = await etcd.read_prefix(_KEY_PREFIX)
+        own_record = ClientRecord(
+            self._read_own_certificates(),
+            sorted(record.digest for record in self._records.values()),
+            is_shared_revoked=self.is_active(),
+        )
+        signer, encoded = self._own.signer.hex(), msgspec.msgpack.encode(own_record)
+        if published.get(signer) != encoded:
+            await etcd.put(f"{_KEY_PREFIX}{signer}", encoded)
+        records = self._accept(published, hosts)
+        if records != self._records:
+            self._disk.write(files.CLIENT_RECORDS, msgspec.msgpack.encode(records))
+            self._records = records
+
+    def is_active(self) -> bool:
+        """Return whether this host's roles use their own certificates. That is never undone."""
+        return self._public.read(service_users.ACTIVE_MARKER) is not None
+
+    def activate_if_admitted(self, serving: Collection[Introduction]) -> None:
+        """Have this host's roles use their own certificates, if each of these hosts admits all of them."""
+        own_record = self._records.get(self._own.signer.hex())
+        if own_record is None or own_record.certificates.keys() != set(service_users.ROLES):
+            return
+        records = [self._records.get(host.signer.hex()) for host in serving]
+        if all(record is not None and own_record.digest in record.admitted for record in records):
+            self._public.write(service_users.ACTIVE_MARKER, b"")
+            self._log.info("service_users_activated")
+
+    def _accept(self, published: Mapping[str, bytes], hosts: Sequence[Introduction]) -> dict[str, ClientRecord]:
+        """Return the records of these hosts. One that is missing or malformed leaves the former one in force."""
+        records = {}
+        for host in hosts:
+            signer = host.signer.hex()
+            if signer in self._records:
+                records[signer] = self._records[signer]
+            if signer in published:
+                try:
+                    records[signer] = decode_record(published[signer], host)
+                except FormatError as error:
+                    self._log.rarely("warning", "client_certificates_refused", host=host.name, reason=str(error))
+        return records
+
+    def _read_own_certificates(self) -> dict[str, bytes]:
+        certificates = {}
+        for role in service_users.ROLES:
+            with suppress(FileNotFoundError):
+                certificates[role] = service_users.locate_certificate(self._folders.public, role).read_bytes()
+        return certificates

@@ -1,0 +1,13 @@
+"""The log, as the parts of the database agent use it."""
+
+from typing import Literal, Protocol
+
+
+class EventLog(Protocol):
+    """The log of the agent."""
+
+    def info(self, event: str, **fields: object) -> None:
+        """Log a normal event."""
+
+    def rarely(self, level: Literal["warning", "error"], event: str, /, **fields: object) -> None:
+        """Log an event that may repeat at every attempt."""

@@ -1,0 +1,42 @@
+"""Creates the users of the services on the primary, and renews their rights whenever the tables change."""
+
+from typing import Final
+
+from keystead.persistence import service_users
+from keystead.persistence.database import Queries
+
+_LIST_TABLES: Final = """
+SELECT CAST(relname AS TEXT), CAST(oid AS BIGINT), pg_is_in_recovery() FROM pg_class
+WHERE relkind = 'r' AND relnamespace = CAST('public' AS regnamespace)
+"""
+_HAS_GRANTS: Final = """
+SELECT has_table_privilege(CAST(to_regrole(?) AS OID), CAST(to_regclass('public.keys') AS OID), 'SELECT')
+"""
+
+
+class GrantKeeper:
+    """Works on this host's server, as the superuser. Every method raises RepositoryUnavailable.
+
+    The connection must have ``pg_catalog`` alone as its search path, and reads no table of the repository. Otherwise
+    the owner of the database could have it run a function of theirs.
+    """
+
+    def __init__(self, database: Queries) -> None:
+        self._database = database
+        self._granted_tables: dict[str, int] = {}
+        """With their object ids, since an upgrade of the schema may replace a table by one of the same name."""
+
+    async def renew(self) -> bool:
+        """Apply the rights if this server is the primary and its tables have changed; return whether it did."""
+        rows = await self._database.fetch(_LIST_TABLES)
+        tables = {name: oid for name, oid, is_standby in rows if not is_standby}
+        is_due = bool(tables) and tables != self._granted_tables
+        if is_due:
+            await self._database.fetch(service_users.build_grant_script(tables))
+        self._granted_tables = tables
+        return is_due
+
+    async def has_grants(self) -> bool:
+        """Return whether the users and their rights have reached this server."""
+        ((found,),) = await self._database.fetch(_HAS_GRANTS, (service_users.format_user_name("cryptography"),))
+        return bool(found)

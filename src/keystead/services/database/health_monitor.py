@@ -1,0 +1,100 @@
+"""Watches the servers and disks of all hosts, and has this host's primary hand over when its disk is full.
+
+It needs neither this host's etcd nor any free space, because a full disk ends etcd.
+"""
+
+import asyncio
+import os
+import subprocess
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from keystead.core import database_health, metrics
+from keystead.core.database_health import DiskStatus, ServerStatus, Standing
+from keystead.core.ports import Network
+from keystead.core.protocols.introductions import Introduction
+from keystead.errors import PeerUnavailable
+from keystead.services.database import files, former_data, patroni
+from keystead.services.database.event_log import EventLog
+from keystead.transport.exchange import exchange
+
+POLL_INTERVAL_SECONDS: Final = 1.0
+HANDOVER_INTERVAL_SECONDS: Final = 60.0
+"""If no standby takes over, Patroni starts the primary again. It then serves reads for so long."""
+DISK_REQUEST: Final = b"disk"
+
+
+class HealthMonitor:
+    """The view that one host has of all servers. Owned by one event loop."""
+
+    def __init__(self, own: Introduction, folders: files.Folders, network: Network, log: EventLog) -> None:
+        self._own = own
+        self._folders = folders
+        self._network = network
+        self._log = log
+        self._probe = patroni.StatusProbe(folders)
+        self._statuses: Mapping[str, ServerStatus] = {}
+        self._disks: Mapping[str, DiskStatus] = {}
+        self.standings: Mapping[str, Standing] = {}
+
+    def list_samples(self) -> Iterator[metrics.Sample]:
+        """Return the metrics, from which ``keystead status`` also learns the state of the database."""
+        for host, standing in self.standings.items():
+            yield metrics.DATABASE_SERVER.sample(1, host, standing)
+        for host, status in self._statuses.items():
+            version = status.patroni.version
+            yield metrics.DATABASE_PATRONI_SAFE.sample(database_health.is_safe_patroni(version), host, version)
+        for host, disk in self._disks.items():
+            yield metrics.DATABASE_DISK_FREE.sample(disk.free_bytes, host)
+            yield metrics.DATABASE_FORMER_COPIES.sample(disk.former_copies, host)
+
+    def measure_disk(self) -> DiskStatus:
+        """Return the state of this host's disk."""
+        disk = os.statvfs(self._folders.own)
+        has_inodes = disk.f_favail > 0 or disk.f_files == 0  # some file systems do not count them
+        copies = former_data.list_paths(self._folders.own / files.FORMER_DATA)
+        return DiskStatus(disk.f_bavail * disk.f_frsize if has_inodes else 0, len(copies))
+
+    async def watch_servers(self, list_hosts: Callable[[], Sequence[Introduction]]) -> None:
+        """Keep the standings up to date, until cancelled."""
+        while True:
+            hosts = list_hosts()
+            self._statuses = await self._probe.fetch_statuses(hosts)
+            self.standings = database_health.classify_servers((host.name for host in hosts), self._statuses)
+            await asyncio.sleep(POLL_INTERVAL_SECONDS)
+
+    async def watch_disks(self, list_agents: Callable[[], Mapping[str, str]]) -> None:
+        """Poll the disks, and hand over if this one is full, until cancelled. The agents' addresses are by host."""
+        loop, next_handover = asyncio.get_running_loop(), 0.0
+        while True:
+            agents = list_agents()
+            responses = await asyncio.gather(*map(self._fetch_disk, agents.values()))
+            disks = {host: disk for host, disk in zip(agents, responses, strict=True) if disk is not None}
+            self._disks = disks | {self._own.name: self.measure_disk()}
+            is_due = loop.time() >= next_handover
+            if is_due and database_health.should_hand_over(self._own.name, self.standings, self._disks):
+                next_handover = loop.time() + HANDOVER_INTERVAL_SECONDS
+                await self._stop_postgresql()
+            await asyncio.sleep(POLL_INTERVAL_SECONDS)
+
+    async def _fetch_disk(self, address: str) -> DiskStatus | None:
+        with suppress(PeerUnavailable, msgspec.DecodeError):
+            response = await exchange(self._network, address, DISK_REQUEST, "another host")
+            return msgspec.msgpack.decode(response, type=DiskStatus)
+        return None
+
+    async def _stop_postgresql(self) -> None:
+        """Have the synchronous standby take over, as after a crash.
+
+        A switchover would have to pass through this host's etcd. And without that etcd, Patroni's failsafe mode keeps a
+        running primary in place.
+        """
+        self._log.rarely("error", "disk_full_handing_over", free_bytes=self._disks[self._own.name].free_bytes)
+        command = ("stop", "--mode=fast", "--no-wait", f"--pgdata={self._folders.own / files.DATA}")
+        process = await asyncio.create_subprocess_exec(
+            self._folders.programs / "pg_ctl", *command, stdout=subprocess.DEVNULL
+        )
+        await process.wait()

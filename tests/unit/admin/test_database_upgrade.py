@@ -1,0 +1,81 @@
+"""``keystead upgrade host`` restarts the database server in a safe order. ``tests/hosts`` runs it with real servers."""
+
+from pathlib import Path
+
+import pytest
+
+from keystead.admin import database_upgrade, units
+from keystead.core.database_health import Replica, ServerStatus, Software
+from keystead.errors import ForbiddenError, UnreachableError
+
+
+class FakeCluster:
+    """Servers of which the first is the primary and the second synchronous. This host is ``a``."""
+
+    own_name = "a"
+
+    def __init__(self) -> None:
+        self.order, self.unsafe = ["a", "b", "c"], {"a"}
+        self.events: list[str] = []
+
+    def fetch_statuses(self) -> dict[str, ServerStatus]:
+        primary, *standbys = self.order
+        rows = tuple(Replica(name, "streaming", "sync" if name == standbys[0] else "async") for name in standbys)
+        return {
+            name: ServerStatus(
+                Software("3.0.2" if name in self.unsafe else "4.1.5"),
+                "running",
+                "primary" if name == primary else "replica",
+                sync_standby=name in standbys[:1],
+                replication=rows,
+            )
+            for name in self.order
+        }
+
+    def request_switchover(self, successor: str) -> None:
+        self.events.append(f"switchover to {successor}")
+        self.order = [*self.order[1:], self.order[0]]
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
+    fake = FakeCluster()
+    monkeypatch.setattr(database_upgrade, "Cluster", lambda: fake)
+    monkeypatch.setattr(database_upgrade, "CONFIGURATION", tmp_path)
+    monkeypatch.setattr(database_upgrade, "POLL_INTERVAL_SECONDS", 0)
+    monkeypatch.setattr(database_upgrade, "require_patroni", lambda: None)
+    monkeypatch.setattr(database_upgrade, "_runs_other_patroni", lambda: "restart" not in fake.events)
+    monkeypatch.setattr(units, "run", lambda _program, verb, _unit: fake.events.append(verb))
+    return fake
+
+
+@pytest.mark.parametrize(
+    ("order", "events"),
+    [("abc", ["switchover to b", "restart"]), ("bac", ["restart"]), ("a", ["restart"])],
+    ids=["primary", "standby", "alone"],
+)
+def test_a_server_restarts_once_and_a_primary_hands_over_first(
+    cluster: FakeCluster, order: str, events: list[str]
+) -> None:
+    cluster.order = list(order)
+    database_upgrade.check_server()
+    assert [database_upgrade.upgrade_server() for _ in range(2)] == [True, False]
+    assert cluster.events == events
+
+
+def test_the_primary_waits_for_unsafe_standbys(cluster: FakeCluster) -> None:
+    cluster.unsafe = {"a", "c"}
+    with pytest.raises(ForbiddenError, match="standbys on c run an unsafe Patroni"):
+        database_upgrade.check_server()
+    cluster.order = ["b", "a", "c"]
+    database_upgrade.check_server()
+
+
+def test_a_primary_that_cannot_hand_over_is_not_restarted(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cluster, "request_switchover", lambda _: None)
+    monkeypatch.setattr(database_upgrade, "STEP_TIMEOUT_SECONDS", 0)
+    with pytest.raises(UnreachableError, match="no standby has taken over"):
+        database_upgrade.upgrade_server()
+    assert cluster.events == []
