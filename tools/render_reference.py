@@ -112,12 +112,12 @@ All else is answered with `NotImplemented`, and never ignored:
 | Owners in listings | left out |
 | Names with control characters | lists of objects have them. If the object store is SeaweedFS, lists of versions and uploads have `�` for these characters, and a page of versions that ends with such a name makes the next one leave out others: do not use these names in buckets with versions |
 | Versions that were stored while versions were suspended | may come last if the versions of their object fill more than one page |
-| Versions, conditional requests, lifecycle, Object Lock | as the object store behind the service has them. Its lifecycle rules see only the tags that an object was stored with |
+| Versions, conditional requests, lifecycle, Object Lock | as the object store behind the service has them. What it would do wrongly [is refused](object-stores.md), such as a change of tags that its lifecycle rules would not see |
 | Lifecycle rules with the object store of `keystead up` | carried out once an hour; one with a transition is refused, because it has no storage classes |
 | Space with the object store of `keystead up` | that of deleted objects is free within a quarter of an hour, once they are a third of a file. With less than 1 % of the disk free, it stores no more, and gives only the space of deleted buckets back: empty and delete one, or free space elsewhere |
 | CORS | a web page reads only answers that the rules of a bucket allow; without rules, none |
 | Changes of tags and metadata | the first one in a bucket takes a second |
-| Copies of an object onto itself | change its metadata and keep its date, unless the bucket has versions |
+| Copies of an object onto itself | change its metadata and keep its date, if it is the version `null` and versioning is not enabled |
 | Slow clients | if 512 clients read or send content, one with less than 256 KiB a second may lose its connection to the next one |
 """  # noqa: E501 - rows of tables
 _FILES: Final = """

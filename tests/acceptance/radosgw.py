@@ -15,8 +15,6 @@ from tests.acceptance.role_processes import free_port
 from tests.cluster.control_plane import server
 
 ACCESS_KEY, SECRET = "keystead", "secret-of-this-test"
-LIFECYCLE_DAY_SECONDS = 3
-"""The gateway applies lifecycle rules this often, and counts this long as a day."""
 _START_TIMEOUT_SECONDS = 600
 _CONFIGURATION = """\
 [global]
@@ -51,7 +49,8 @@ rgw_thread_pool_size = 32
 rgw_user_max_buckets = 0
 rgw_override_bucket_index_max_shards = 1
 rgw_lc_max_objs = 1
-rgw_lc_debug_interval = {lifecycle_day_seconds}
+rgw_enable_lc_threads = false
+rgw_lc_debug_interval = 1
 """
 
 
@@ -61,6 +60,11 @@ class Gateway:
 
     url: str
     credentials: Path
+
+    def apply_lifecycle_rules(self) -> None:
+        """Apply the rules of the first bucket, by name, that has any. A second counts as a day."""
+        command = ["radosgw-admin", "--conf", self.credentials.with_name("ceph.conf"), "lc", "process"]
+        subprocess.run(command, capture_output=True, timeout=_START_TIMEOUT_SECONDS, check=True)
 
 
 @contextmanager
@@ -77,7 +81,6 @@ def running_radosgw(folder: Path) -> Iterator[Gateway]:
             folder=folder,
             monitor_port=monitor_port,
             gateway_port=gateway_port,
-            lifecycle_day_seconds=LIFECYCLE_DAY_SECONDS,
         )
     )
 

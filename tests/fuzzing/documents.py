@@ -13,7 +13,7 @@ from keystead.core.policy.document import parse
 from keystead.core.policy.evaluation import evaluate
 from keystead.core.policy.named_principals import principals_in, rename_in_policy
 from keystead.errors import ServiceError
-from keystead.services.storage.application import deletions
+from keystead.services.storage.deletions import format_deletions, parse_deletions
 from keystead.services.storage.uploads import listed_parts
 from tests.unit.core.policy import world
 
@@ -30,8 +30,12 @@ XML_SEEDS = (
 )
 
 
+def _parse_deletions(body):
+    return parse_deletions("bucket", body)[0]
+
+
 _READERS = (
-    deletions,
+    _parse_deletions,
     listed_parts,
     stored_rules,
     parse_new_bucket,
@@ -52,8 +56,9 @@ def check_xml(data):
             found = read(data)
         except ServiceError:
             continue
-        if read is deletions:
-            assert [_named(one) for one in parse_document(found[1]).iterfind("{*}Object")] == list(found[0])
+        if read is _parse_deletions:
+            stored = parse_document(format_deletions(found, is_quiet=False)).iterfind("{*}Object")
+            assert list(map(_named, stored)) == [(deletion.name.key, deletion.name.version) for deletion in found]
         if read is stored_rules:
             assert stored_rules(shown_rules(found)) == found
 

@@ -133,7 +133,7 @@ class SimObjectStore(ObjectStore):
             return StoreResponse(412)
         entry = Entry(body, _described(headers), dict(parse_qsl(headers.get("x-amz-tagging", ""))))
         self.entries[name] = entry
-        return StoreResponse(200, {"ETag": entry.etag})
+        return StoreResponse(200, {"ETag": entry.etag, "Date": _DATE})
 
     def _may_write(self, name: str, headers: Mapping[str, str]) -> bool:
         present = self.entries.get(name)

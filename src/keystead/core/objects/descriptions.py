@@ -3,7 +3,7 @@
 import re
 from collections.abc import Mapping
 from typing import Final
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, quote, urlencode
 
 from keystead.core.encoding import StrictCodec
 from keystead.core.objects.data_keys import METADATA, TAG
@@ -41,13 +41,17 @@ def description(headers: Mapping[str, str]) -> dict[str, str]:
 
     Raises ServiceError: MetadataTooLarge; InvalidArgument or InvalidTag for names that are the storage service's own.
     """
-    found = {name: value for name, value in headers.items() if name.startswith((*_OWN, _LOCK, TAGGING))}
+    found = {
+        name: value for name, value in headers.items() if is_kept_by_stores(name) or name.startswith((_LOCK, TAGGING))
+    }
     if METADATA in found:
         raise ServiceError("InvalidArgument", f"The metadata {METADATA} is the storage service's own.")
     given = [len(name) - len(_OF_METADATA) + len(value) for name, value in found.items() if _OF_METADATA in name]
     if sum(given) > MOST_METADATA:
         raise ServiceError("MetadataTooLarge", "Your metadata headers exceed the maximum allowed metadata size")
-    check_tags(parse_tagging(found.get(TAGGING, "")))
+    tags = parse_tagging(found.get(TAGGING, ""))
+    check_tags(tags)
+    found[TAGGING] = format_tagging(tags)
     if "content-encoding" in found:
         encodings = [one.strip() for one in found["content-encoding"].split(",")]
         found["content-encoding"] = ",".join(one for one in encodings if one != _ENCODING)
@@ -55,8 +59,14 @@ def description(headers: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in found.items() if value or name.startswith(_OF_METADATA)}
 
 
+def is_kept_by_stores(header: str) -> bool:
+    """Whether object stores return a header with the object. Any other one in a seal makes the object unreadable."""
+    return header in _OWN or header.startswith(_OF_METADATA)
+
+
 def own_description(headers: Mapping[str, str]) -> dict[str, str]:
     """Return the headers of a stored object that stay with it, by lower-case name, as text."""
+    # By prefix, because amendments of release 0.3.0 may have sealed a header such as Expires-In.
     lowered = {name.lower(): value for name, value in headers.items()}
     return {name: value for name, value in lowered.items() if name.startswith(_OWN) and name != METADATA}
 
@@ -94,6 +104,11 @@ def parse_tagging(header: str) -> dict[str, str]:
     if len(tags) != len(pairs):
         raise ServiceError("InvalidTag", "Cannot provide multiple Tags with the same key")
     return tags
+
+
+def format_tagging(tags: Mapping[str, str]) -> str:
+    """Return the header with these tags. A space is ``%20``, because Ceph takes ``+`` literally."""
+    return urlencode(tags, quote_via=quote)
 
 
 def check_tags(tags: Mapping[str, str], most: int = _MOST_TAGS) -> None:

@@ -1,8 +1,10 @@
 """Lifecycle rules, which the object store carries out: with names and sizes of objects as it has them."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 from xml.etree.ElementTree import tostring
+
+import msgspec
 
 from keystead.core.objects import layout
 from keystead.core.objects.documents import parse_document
@@ -11,6 +13,32 @@ from keystead.core.objects.names import key_of, stored_prefix
 from keystead.errors import ServiceError
 
 _SIZES: Final = ("ObjectSizeGreaterThan", "ObjectSizeLessThan")
+
+
+class TagFilter(msgspec.Struct, frozen=True, gc=False):
+    """The prefix and the tags by which a rule selects objects."""
+
+    rule_id: str
+    prefix: str
+    tags: frozenset[tuple[str, str]]
+
+    def matches(self, tags: Mapping[str, str]) -> bool:
+        """Whether an object with these tags has all that the rule asks for."""
+        return self.tags <= set(tags.items())
+
+
+def find_tag_filters(document: bytes) -> list[TagFilter]:
+    """Return the filters of the enabled rules that test tags. An empty document has no rules."""
+    filters = [
+        TagFilter(
+            rule.findtext("{*}ID", ""),
+            rule.findtext(".//{*}Prefix", ""),
+            frozenset((tag.findtext("{*}Key", ""), tag.findtext("{*}Value", "")) for tag in rule.iterfind(".//{*}Tag")),
+        )
+        for rule in (parse_document(document).iterfind("{*}Rule") if document else ())
+        if rule.findtext("{*}Status") != "Disabled"
+    ]
+    return [tag_filter for tag_filter in filters if tag_filter.tags]
 
 
 def stored_rules(document: bytes) -> bytes:

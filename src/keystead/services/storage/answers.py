@@ -89,6 +89,7 @@ _OTHER_NAMES: Final[Mapping[str, str]] = {
 }
 """Codes of Amazon S3 for those of AWS KMS and of the authentication service."""
 _OF_KMS: Final = "Exception"
+_DELETE_MARKER_HEADERS: Final = ("x-amz-delete-marker", "x-amz-version-id")
 _NOT_MODIFIED: Final = 304
 _RENEWED: Final = ("Cache-Control", "ETag", "Expires", "Last-Modified", "Vary")
 """Headers of an answer without the object, which the client has (RFC 9110, 15.4.5)."""
@@ -152,6 +153,8 @@ def error_answer(error: Exception, request_id: bytes, resource: str, *, with_bod
     if isinstance(error, StoreError) and status == _NOT_MODIFIED:  # caches renew what they have by these
         found = object_headers(error)
         return Response(status=status, headers=headers | {name: found[name] for name in _RENEWED if name in found})
+    if isinstance(error, StoreError) and "x-amz-delete-marker" in error.headers:
+        headers |= {name: error.headers[name] for name in _DELETE_MARKER_HEADERS if name in error.headers}
     members = {"Code": shown.code, "Message": shown.message or shown.code, "Resource": resource}
     if region := expected_region(shown):  # some clients sign again for it
         members["Region"] = region

@@ -1,24 +1,20 @@
 """Leads each request to what serves it, and answers with an error if that fails."""
 
-from base64 import b64encode
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
-from hashlib import md5
-from typing import Any, Final, TypeAlias
+from typing import Final, TypeAlias
 from xml.etree.ElementTree import tostring
 
 from aiohttp.web import BaseRequest, Response, StreamResponse
 from msgspec.structs import replace
 
 from keystead.core.objects.cross_origin import shared
-from keystead.core.objects.documents import document, parse_document
 from keystead.core.objects.headers import BYPASS
-from keystead.core.objects.names import key_of, stored_name
-from keystead.core.objects.requests import ObjectName, address, check_bucket_name, parse
+from keystead.core.objects.requests import address, check_bucket_name, parse
 from keystead.core.ports import Clock, Randomness
-from keystead.core.protocols.authentication import MOST_DELETED, StorageRequest
+from keystead.core.protocols.authentication import StorageRequest
 from keystead.core.request_ids import RequestIds, format_request_id
 from keystead.errors import PeerUnavailable, ServiceError
 from keystead.services.storage.amendments import Amendments, ReadLevel
@@ -26,8 +22,11 @@ from keystead.services.storage.answers import error_answer, shown_error, stored_
 from keystead.services.storage.bodies import Body
 from keystead.services.storage.buckets import Buckets
 from keystead.services.storage.changes import Changes
+from keystead.services.storage.copies import Copies
 from keystead.services.storage.customers import AuthenticationService, Customers, KeyService, ReceivedRequest
+from keystead.services.storage.deletions import delete_several, parse_deletions
 from keystead.services.storage.listings import Listings
+from keystead.services.storage.object_locks import ObjectLocks
 from keystead.services.storage.object_store import ObjectStore, require_success
 from keystead.services.storage.objects import Objects, selected
 from keystead.services.storage.part_records import gathered
@@ -47,36 +46,6 @@ _PREFLIGHT: Final = "OPTIONS"
 _MISSING: Final = 404
 _MOST_LISTED: Final = 2 * 1024 * 1024
 """Bytes of the longest list of objects to delete."""
-_DELETION_ELEMENTS: Final[Mapping[str, Callable[[str], str]]] = {
-    "Key": stored_name,
-    "VersionId": str,
-    "ETag": partial(stored_etags, "if-match"),
-}
-"""Elements that such a list may have for each object, with what turns their text into that of the object store."""
-
-
-def deletions(body: bytes) -> tuple[tuple[tuple[str, str], ...], bytes]:
-    """Return the objects and versions that a client lists, and the list of just these for the object store.
-
-    That list is written anew: the object store could understand a repeated or nested element in another way, and delete
-    what nobody permitted. Raises ServiceError MalformedXML.
-    """
-    root = parse_document(body)
-    listed = [{one.tag.rpartition("}")[2]: one.text or "" for one in entry} for entry in root.iterfind("{*}Object")]
-    if not 0 < len(listed) <= MOST_DELETED:
-        raise ServiceError("MalformedXML", f"The list has to name 1 to {MOST_DELETED} objects.")
-    for entry, element in zip(listed, root.iterfind("{*}Object"), strict=True):
-        if (
-            not entry.get("Key")
-            or not entry.keys() <= _DELETION_ELEMENTS.keys()
-            or len(list(element.iter())) != 1 + len(entry)
-        ):
-            raise ServiceError("MalformedXML", "Each object has one Key, and at most one VersionId and one ETag.")
-    stored: list[tuple[str, Any]] = [("Quiet", root.findtext("{*}Quiet", "false"))]
-    stored += [
-        ("Object", {name: _DELETION_ELEMENTS[name](value) for name, value in one.items() if value}) for one in listed
-    ]
-    return tuple([(one["Key"], one.get("VersionId", "")) for one in listed]), document("Delete", stored)
 
 
 class Application:
@@ -103,6 +72,8 @@ class Application:
         objects = Objects(store, customers, stored, changes, transfers, randomness)
         uploads = Uploads(store, customers, stored, transfers, randomness)
         buckets = Buckets(store, customers, records, amendments)
+        copies = Copies(store, customers, stored, changes, amendments, transfers, randomness)
+        locks = ObjectLocks(store, customers, stored, changes, amendments)
         listings = Listings(store, customers)
         self._store = store
         self._customers = customers
@@ -115,7 +86,7 @@ class Application:
         self._serve: Mapping[str, Serve] = {
             "AbortMultipartUpload": uploads.abort,
             "CompleteMultipartUpload": uploads.complete,
-            "CopyObject": objects.copy,
+            "CopyObject": copies.copy,
             "CreateBucket": buckets.create,
             "CreateMultipartUpload": uploads.create,
             "DeleteBucket": buckets.delete,
@@ -140,6 +111,8 @@ class Application:
             "PutBucketEncryption": buckets.change,
             "PutBucketPolicy": buckets.change,
             "PutObject": objects.put,
+            "PutObjectLegalHold": locks.put,
+            "PutObjectRetention": locks.put,
             "PutObjectTagging": changes.put_tagging,
             "RewrapObject": changes.rewrap,
             "UploadPart": uploads.put_part,
@@ -209,17 +182,15 @@ class Application:
 
     async def _delete_objects(self, received: ReceivedRequest, http: BaseRequest) -> Response:
         """Delete the objects in a list."""
-        listed, stored = deletions(await Body(http, received.parsed.headers).read(_MOST_LISTED))
-        await self._customers.permit(received, deleted=listed)
+        body = await Body(http, received.parsed.headers).read(_MOST_LISTED)
+        deletions, is_quiet = parse_deletions(received.parsed.target.bucket, body)
+        await self._customers.permit(
+            received, deleted=tuple([(entry.name.key, entry.name.version) for entry in deletions])
+        )
         headers = selected(received.parsed.headers, (BYPASS,))
-        headers["content-md5"] = b64encode(md5(stored, usedforsecurity=False).digest()).decode()
-        response, answer = await self._store.read("POST", received.parsed.target.bucket, "delete", headers, stored)
-        require_success(response, answer)
-        names = {ObjectName(received.parsed.target.bucket, key) for key, _ in listed}
+        result = await delete_several(self._store, deletions, headers, is_quiet=is_quiet)
+        names = {replace(entry.name, version="") for entry in deletions}
         await gathered([partial(self._changes.clean_up, name) for name in names])
-        result = parse_document(answer)
-        for name in result.iterfind("*/{*}Key"):
-            name.text = key_of(name.text or "")
         return xml_answer(tostring(result))
 
     async def _preflight(self, http: BaseRequest) -> Response:

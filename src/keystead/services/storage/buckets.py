@@ -18,7 +18,9 @@ from keystead.services.storage.amendments import Amendments
 from keystead.services.storage.answers import XML, object_headers, xml_answer
 from keystead.services.storage.bodies import Body
 from keystead.services.storage.customers import Customers, ReceivedRequest
+from keystead.services.storage.lifecycle_tags import put_rules
 from keystead.services.storage.listings import decode_token, encode_token, page_size
+from keystead.services.storage.null_versions import wait_after_suspending
 from keystead.services.storage.object_store import ObjectStore, quoted, require_success, unavailable
 from keystead.services.storage.objects import selected
 from keystead.services.storage.records import BucketRecords
@@ -188,12 +190,15 @@ class Buckets:
             f"{name}={quoted(value)}" if value else name for name, value in received.parsed.parameters.items()
         )
         if body and received.parsed.operation.name == _LIFECYCLE:
-            body = stored_rules(body)
+            await put_rules(self._store, self._amendments, received.parsed.target.bucket, stored_rules(body))
+            return Response()
         target = received.parsed.target
         name = place(target) if target.key else target.bucket
         given = selected(received.parsed.headers, (BYPASS,))
         response, answer = await self._store.read(http.method, name, query, given, body)
         require_success(response, answer)
+        if received.parsed.operation.name == "PutBucketVersioning" and b"Suspended" in body:
+            await wait_after_suspending(self._store)
         if answer and "lifecycle" in received.parsed.parameters:
             answer = shown_rules(answer)
         return Response(status=_status(received), body=answer or None, headers=object_headers(response))

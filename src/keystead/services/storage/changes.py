@@ -15,7 +15,6 @@ from keystead.core.objects import data_keys, layout
 from keystead.core.objects.amendments import Amendment
 from keystead.core.objects.data_keys import TAG
 from keystead.core.objects.descriptions import check_tags
-from keystead.core.objects.documents import parse_document
 from keystead.core.objects.locks import is_locked
 from keystead.core.objects.requests import ObjectName
 from keystead.core.ports import Clock
@@ -24,6 +23,7 @@ from keystead.services.storage.amendments import Amendments
 from keystead.services.storage.answers import encryption_headers, xml_answer
 from keystead.services.storage.bodies import Body
 from keystead.services.storage.customers import Customers, ReceivedRequest
+from keystead.services.storage.lifecycle_tags import LifecycleConflict, check_tag_change
 from keystead.services.storage.object_store import ObjectStore, require_success
 from keystead.services.storage.orphans import find_orphans
 from keystead.services.storage.stored_objects import (
@@ -122,23 +122,24 @@ class Changes:
             found = await find()
             found.response.close()
             amended = await change(found)
+            await check_tag_change(self._store, found, amended.tags)
             if not await self._amendments.write(name, found.original.encode(), amended, found.revision):
                 raise Replaced
+            await self._recheck_tags(found, amended)
             return amended
 
         return await until_undisturbed(attempt)
 
-    async def are_in_place(self, source: ObjectName | None, target: ObjectName) -> bool:
-        """Whether a copy from ``source`` to ``target`` changes the description of one object, and makes no other."""
-        if source != target or not await self._amendments.are_permitted():
-            return False
-        return await self._versioning(target.bucket) != "Enabled"
-
-    async def _versioning(self, bucket: str) -> str:
-        """Return whether a bucket has versions: ``Enabled``, ``Suspended``, or empty if it never had any."""
-        response, answer = await self._store.read("GET", bucket, "versioning")
-        require_success(response, answer)
-        return parse_document(answer).findtext("{*}Status") or ""
+    async def _recheck_tags(self, found: Found, amended: Amendment) -> None:
+        """Undo an amendment and raise LifecycleConflict, if its tags conflict with a rule that was added meanwhile."""
+        try:
+            await check_tag_change(self._store, found, amended.tags)
+        except LifecycleConflict:
+            original = found.original.encode()
+            current, revision = await self._amendments.read(found.name, original)
+            if current == amended:
+                await self._amendments.write(found.name, original, found.state, revision)
+            raise
 
     async def clean_up(self, name: ObjectName) -> None:
         """Delete the amendments of deleted or replaced objects with this key. The sweep makes up for failures."""

@@ -22,6 +22,7 @@ from keystead.errors import FormatError, ServiceError
 from keystead.services.storage.answers import shown_etag, xml_answer
 from keystead.services.storage.customers import Customers, ReceivedRequest
 from keystead.services.storage.object_store import ObjectStore
+from keystead.services.storage.store_products import StoreProduct
 from keystead.services.storage.stored_listings import MOST, OBJECTS, UPLOADS, VERSIONS, ListingKind, StoredListing
 
 _DIGITS: Final = 10
@@ -84,8 +85,8 @@ class Listings:
         page = _page(kind, asked)
         fill = _fill_with_uploads if kind is UPLOADS else _fill
         await fill(page, StoredListing(self._store, received.parsed.target.bucket, kind))
-        if kind is VERSIONS:
-            page.entries.sort(key=_newest_first)
+        if kind is VERSIONS and self._store.product is StoreProduct.SEAWEEDFS:
+            _move_null_versions(page.entries)
         members = _shown(page, kind, asked, received.parsed.target.bucket)
         return xml_answer(document(kind.root, members))
 
@@ -196,11 +197,24 @@ def _tokens(page: Page, asked: Mapping[str, str], text: Callable[[str], str]) ->
         yield "NextContinuationToken", encode_token(page.last)
 
 
-def _newest_first(entry: tuple[str, Mapping[str, str | int]]) -> tuple[str, bool, int]:
-    """Return the place of a version. SeaweedFS lists one behind all others that was stored while versions were off."""
-    _, members = entry
-    changed = datetime.fromisoformat(str(members["LastModified"])).timestamp()
-    return str(members["Key"]), members.get("IsLatest") != "true", -int(changed)
+def _move_null_versions(entries: list[tuple[str, dict[str, str | int]]]) -> None:
+    """Move each version ``null`` in front of the older versions of its key: SeaweedFS lists it last.
+
+    The others keep their order, which their times do not tell: SeaweedFS renews these when a lock changes.
+    """
+
+    def is_newer(null: Mapping[str, str | int], other: Mapping[str, str | int]) -> bool:
+        if null["Key"] != other["Key"] or other.get("IsLatest") == "true":
+            return False
+        times = [datetime.fromisoformat(str(members["LastModified"])) for members in (null, other)]
+        return null.get("IsLatest") == "true" or times[0] > times[1]
+
+    for start, (_, members) in enumerate(entries):
+        if members.get("VersionId") == "null":
+            index = start
+            while index and is_newer(members, entries[index - 1][1]):
+                index -= 1
+            entries.insert(index, entries.pop(start))
 
 
 def _marker_name(kind: ListingKind) -> str:

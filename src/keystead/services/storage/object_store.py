@@ -14,6 +14,7 @@ from keystead.core.ports import Clock
 from keystead.core.protocols.sigv4.any_request import UNSIGNED, Signer
 from keystead.errors import ServiceError
 from keystead.primitives.digest import sha256
+from keystead.services.storage.store_products import StoreProduct, recognize_product
 
 _SILENCE: Final = 30.0
 """Seconds in which the object store must go on sending or reading."""
@@ -66,6 +67,9 @@ MAX_DOCUMENT: Final = 16 * 1024 * 1024
 
 class ObjectStore:
     """Sends signed requests. Owned by one event loop."""
+
+    product = StoreProduct.OTHER
+    """Known after the first response, and so once a request was authorized: that reads the record of its bucket."""
 
     def __init__(self, url: str, signer: Signer, clock: Clock, room: Callable[[], int] | None = None) -> None:
         """``start`` in the loop before the first request. ``room`` tells the bytes that are left, if anybody knows."""
@@ -147,11 +151,14 @@ class ObjectStore:
             raise ServiceError("InvalidArgument", "Headers have to be in UTF-8.") from None
         url = URL(f"{self._url}{path}{'?' if query else ''}{query}", encoded=True)
         try:
-            return await pool.request(method, url, headers=signed, data=body or None, allow_redirects=False)
+            response = await pool.request(method, url, headers=signed, data=body or None, allow_redirects=False)
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             if isinstance(error.__cause__, ServiceError):  # of the body, which is the client's
                 raise error.__cause__ from None
             raise unavailable() from None
+        if self.product is StoreProduct.OTHER:
+            self.product = recognize_product(response.headers)
+        return response
 
     async def read(
         self,

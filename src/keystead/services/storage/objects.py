@@ -1,32 +1,22 @@
-"""Stores, reads, copies and deletes objects."""
+"""Stores, reads and deletes objects."""
 
 import re
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from functools import partial
-from typing import Final
-from urllib.parse import quote, urlencode
+from typing import Final, TypeVar
 
 from aiohttp.web import BaseRequest, Response, StreamResponse
-from msgspec.structs import replace
 from multidict import CIMultiDict
 
 from keystead.core.objects import layout
-from keystead.core.objects.amendments import Amendment
 from keystead.core.objects.attributes import PARTS, attributes, wanted_attributes
-from keystead.core.objects.data_keys import METADATA, Original
+from keystead.core.objects.data_keys import METADATA
 from keystead.core.objects.descriptions import (
-    TAGGING,
-    copied_description,
     description,
-    empty_metadata,
     own_description,
-    parse_tagging,
 )
-from keystead.core.objects.documents import document, parse_document
-from keystead.core.objects.headers import BYPASS, COPY_SOURCE, ENCRYPTION, KEY, STORAGE_CLASS
-from keystead.core.objects.key_requests import DIRECTIVE
-from keystead.core.objects.requests import ObjectName, ObjectRequest
+from keystead.core.objects.headers import BYPASS
 from keystead.core.ports import Randomness
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.primitives.secret import Secret
@@ -36,34 +26,32 @@ from keystead.services.storage.answers import (
     encryption_headers,
     object_headers,
     shown_etag,
-    shown_time,
     xml_answer,
 )
 from keystead.services.storage.bodies import Body
 from keystead.services.storage.changes import Changes
 from keystead.services.storage.customers import Customers, ReceivedRequest
-from keystead.services.storage.object_store import ObjectStore, quoted, require_success
+from keystead.services.storage.deletions import Deletion, delete_one
+from keystead.services.storage.object_store import ObjectStore, StoreError
 from keystead.services.storage.stored_objects import (
     Found,
-    Replaced,
     StoredObjects,
-    place,
     until_undisturbed,
-    version_query,
 )
 from keystead.services.storage.transfers import Transfer, Transfers
+from keystead.services.storage.versions import explain_missing
+from keystead.services.storage.writes import WRITE_CONDITIONS, write_object
 
+T = TypeVar("T")
 LARGEST_UPLOAD: Final = 5 * 1024**3
 """Bytes of an object or part that is stored at once, as in Amazon S3."""
 _READ_IF: Final = ("if-match", "if-none-match", "if-modified-since", "if-unmodified-since")
-_WRITE_IF: Final = ("if-match", "if-none-match")
 _DIGITS: Final = re.compile(r"[0-9]{1,40}")
 """Of a range: ``int`` fails for thousands of them."""
 _PART: Final = "partNumber"
 _TAGS: Final = "x-amz-tagging-count"
 _NO_CONTENT: Final = 204
 _PARTIAL: Final = 206
-_FAILED_CONDITION: Final = 412
 
 
 class Objects:
@@ -93,7 +81,7 @@ class Objects:
         described = description(received.parsed.headers)
         new = await self._customers.new_data_key(received, has_parts=False)
         size = layout.object_size(body.size)
-        headers = described | selected(received.parsed.headers, _WRITE_IF)
+        headers = described | selected(received.parsed.headers, WRITE_CONDITIONS)
         headers["content-length"] = str(size)
         with new.secret as key, self._transfers.begin(http) as transfer:
             self._store.require_room(size)
@@ -102,15 +90,13 @@ class Objects:
             stream = streams.encrypted(
                 transfer.sent(body), layout.Part(0, body.size), original.label, key.view, self._randomness
             )
-            content = _padded(stream, size)
-            response, answer = await self._store.read("PUT", place(received.parsed.target), "", headers, content)
-        await self._store.require_written(place(received.parsed.target), headers, response, answer)
+            response = await write_object(self._store, received.parsed.target, headers, _padded(stream, size))
         return Response(headers={**object_headers(response), **encryption_headers(new.stored.key_arn)})
 
     async def head(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
         """Describe an object, a range or a part of it."""
         await self._customers.permit(received)
-        return await until_undisturbed(lambda: self._head(received))
+        return await self._read(received, lambda: self._head(received))
 
     async def _head(self, received: ReceivedRequest) -> Response:
         found = await self._stored.find(received.parsed.target, selected(received.parsed.headers, _READ_IF))
@@ -151,7 +137,13 @@ class Objects:
     async def get(self, received: ReceivedRequest, http: BaseRequest) -> StreamResponse:
         """Send an object, a range or a part of it."""
         with self._transfers.begin(http) as transfer:
-            return await until_undisturbed(lambda: self._get(received, http, transfer))
+            return await self._read(received, lambda: self._get(received, http, transfer))
+
+    async def _read(self, received: ReceivedRequest, attempt: Callable[[], Awaitable[T]]) -> T:
+        try:
+            return await until_undisturbed(attempt)
+        except StoreError as error:
+            raise await explain_missing(self._store, received.parsed.target, error) from None
 
     async def _get(self, received: ReceivedRequest, http: BaseRequest, transfer: Transfer) -> StreamResponse:
         headers = received.parsed.headers
@@ -206,102 +198,10 @@ class Objects:
         """Delete an object, or put a delete marker in its place."""
         await self._customers.permit(received)
         target = received.parsed.target
-        given = selected(received.parsed.headers, ("if-match", BYPASS))
-        response, answer = await self._store.read("DELETE", place(target), version_query(target), given)
-        require_success(response, answer)
+        deletion = Deletion(target, received.parsed.headers.get("if-match", ""))
+        headers = await delete_one(self._store, deletion, selected(received.parsed.headers, (BYPASS,)))
         await self._changes.clean_up(target)
-        return Response(status=_NO_CONTENT, headers=object_headers(response))
-
-    async def copy(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
-        """Copy an object, or change the description of one that is copied onto itself."""
-        parsed = received.parsed
-        if _changes_nothing(parsed):
-            raise ServiceError(
-                "InvalidRequest",
-                "This copy request is illegal because it is trying to copy an object to itself without changing the "
-                "object's metadata, storage class, website redirect location or encryption attributes.",
-            )
-        if await self._changes.are_in_place(parsed.source, parsed.target):
-            return await self._describe(received)
-        return await until_undisturbed(lambda: self._copy(received))
-
-    async def _copy(self, received: ReceivedRequest) -> Response:
-        """Have the object store copy the ciphertext, and encrypt the data key for the new object."""
-        parsed = received.parsed
-        found = await self._stored.find_source(received)
-        changed = await self._copied(received, found)
-        self._store.require_room(found.size)
-        new = Original(changed.data_keys[0], changed.seal, empty_metadata(changed.description or {}))
-        described = {name: value.encode().decode("latin-1") for name, value in (changed.description or {}).items()}
-        headers = described | selected(parsed.headers, _WRITE_IF) | _locks(parsed.headers)
-        headers |= {
-            TAGGING: urlencode(changed.tags, quote_via=quote),
-            f"{TAGGING}-directive": "REPLACE",
-            METADATA: new.encode(),
-            COPY_SOURCE: source_header(found.name),
-            f"{COPY_SOURCE}-if-match": found.etag,
-            "x-amz-metadata-directive": "REPLACE",
-        }
-        response, answer = await self._store.read("PUT", place(parsed.target), "", headers)
-        if response.status == _FAILED_CONDITION and not await self._is_refused(received, found):
-            raise Replaced
-        await self._store.require_written(place(parsed.target), headers, response, answer)
-        result = parse_document(answer)
-        etag = result.findtext("{*}ETag")
-        if etag is None:  # a failure after the headers were sent
-            raise ServiceError("InternalError", "The object store did not complete the copy. Try again.")
-        answered = {**object_headers(response), **encryption_headers(new.data_key.key_arn)}
-        return _copy_result(etag, result.findtext("{*}LastModified", ""), answered)
-
-    async def _is_refused(self, received: ReceivedRequest, found: Found) -> bool:
-        """Whether a copy failed by a condition of the client, and not because its source is no longer the found one."""
-        if not selected(received.parsed.headers, _WRITE_IF):
-            return False
-        return (await self._stored.find_source(received)).etag == found.etag
-
-    async def _describe(self, received: ReceivedRequest) -> Response:
-        """Change description, tags and key of an object as its copy would have them."""
-        parsed = received.parsed
-        if _locks(parsed.headers):
-            raise ServiceError("InvalidRequest", "Bucket is missing Object Lock Configuration")
-        last: list[Found] = []
-
-        async def find() -> Found:
-            last[:] = [await self._stored.find_source(received, selected(parsed.headers, _WRITE_IF))]
-            return last[0]
-
-        amended = await self._changes.amend(parsed.target, find, lambda found: self._copied(received, found))
-        modified = last[0].response.headers["Last-Modified"]
-        return _copy_result(last[0].etag, shown_time(modified), encryption_headers(amended.data_keys[0].key_arn))
-
-    async def _copied(self, received: ReceivedRequest, found: Found) -> Amendment:
-        """Return the state that the copy of an object has."""
-        headers = received.parsed.headers
-        keeps_tags = headers.get(f"{TAGGING}-directive", "COPY").upper() != "REPLACE"
-        keeps = headers.get(DIRECTIVE, "COPY").upper() != "REPLACE"
-        given = {
-            name: value.encode("latin-1").decode(errors="replace")
-            for name, value in own_description(description(headers)).items()
-        }
-        if keeps:
-            given = copied_description(found.description, given)
-        tags = found.state.tags if keeps_tags else parse_tagging(headers.get(TAGGING, ""))
-        new = await self._customers.encrypted_again(
-            received,
-            found.data_keys,
-            copies_tags=keeps_tags and bool(found.state.tags),
-            opens=bool(found.original.seal) and not keeps,
-        )
-        sealed = found.original.seal if found.state.description is None else found.state.seal
-        with new.secret as key:
-            if found.original.seal and not keeps:
-                sealed = streams.seal_description(given, key.view, self._randomness)
-        return replace(found.state.rewrapped(new.stored), tags=tags, description=given, seal=sealed)
-
-
-def _copy_result(etag: str, modified: str, headers: Mapping[str, str]) -> Response:
-    members = {"ETag": shown_etag(etag), "LastModified": modified}
-    return xml_answer(document("CopyObjectResult", members), headers)
+        return Response(status=_NO_CONTENT, headers=headers)
 
 
 async def _padded(stream: AsyncIterable[bytes], size: int) -> AsyncIterator[bytes]:
@@ -313,16 +213,6 @@ async def _padded(stream: AsyncIterable[bytes], size: int) -> AsyncIterator[byte
         piece = bytes(min(size, layout.SEGMENT))
         size -= len(piece)
         yield piece
-
-
-def _locks(headers: Mapping[str, str]) -> dict[str, str]:
-    return {name: value for name, value in headers.items() if name.startswith("x-amz-object-lock-")}
-
-
-def source_header(name: ObjectName) -> str:
-    """Return the header that names an object to copy."""
-    query = version_query(name)
-    return f"/{quoted(place(name))}" + (f"?{query}" if query else "")
 
 
 def selected(headers: Mapping[str, str], names: Iterable[str]) -> dict[str, str]:
@@ -361,16 +251,6 @@ def byte_range(headers: Mapping[str, str], found: Found) -> tuple[int, int] | No
     if start >= end:
         raise ServiceError("InvalidRange", "The requested range is not satisfiable")
     return start, end
-
-
-def _changes_nothing(request: ObjectRequest) -> bool:
-    """Whether a request copies an object onto itself as it is."""
-    headers = request.headers
-    return (
-        request.source == request.target
-        and "REPLACE" not in (headers.get(DIRECTIVE, "").upper(), headers.get(f"{TAGGING}-directive", "").upper())
-        and not {ENCRYPTION, KEY, STORAGE_CLASS, *_locks(headers)} & headers.keys()
-    )
 
 
 def _headers(found: Found, received: ReceivedRequest) -> CIMultiDict[str]:

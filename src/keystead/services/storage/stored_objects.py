@@ -207,6 +207,10 @@ class ObjectReader:
             sealed = await self._read(found, end - length, end)
         return layout.decode_manifest(streams.open_manifest(sealed, key.view), found.size)
 
+    async def open_ciphertext(self, found: Found) -> aiohttp.ClientResponse:
+        """Return the response with all stored bytes of the very object that was found; raises Replaced."""
+        return await self._open(found, 0, found.stored_size)
+
     async def _open(self, found: Found, start: int, end: int) -> aiohttp.ClientResponse:
         """Return the response with a range of the very object that was found; raises Replaced if it is gone."""
         given = {"range": f"bytes={start}-{end - 1}", "if-match": found.etag}

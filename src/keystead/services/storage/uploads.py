@@ -9,6 +9,7 @@ import re
 from collections import OrderedDict
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Mapping
 from functools import partial
+from hashlib import md5
 from http import HTTPStatus
 from itertools import pairwise
 from typing import Final
@@ -45,6 +46,7 @@ from keystead.services.storage.records import COMPLETED
 from keystead.services.storage.stored_objects import StoredObjects, place, until_undisturbed
 from keystead.services.storage.transfers import Transfers
 from keystead.services.storage.upload_records import UPLOADS_PREFIX, delete_upload_records, hash_upload
+from keystead.services.storage.writes import check_completion, check_new_upload, require_stored
 
 _CACHED: Final = 1_024
 _CHECKSUMS: Final = "-checksums"
@@ -94,6 +96,7 @@ class Uploads:
         with new.secret as key:
             original = await self._stored.original(new.stored, key, described)
         headers = {**described, METADATA: original.encode()}
+        check_new_upload(self._store, headers)
         response, answer = await self._store.read("POST", place(target), "uploads", headers)
         require_success(response, answer)
         upload = parse_document(answer).findtext("{*}UploadId") or ""
@@ -209,6 +212,7 @@ class Uploads:
     ) -> tuple[str, Mapping[str, str]]:
         """Have the object store make the object; return its ETag and other headers."""
         target, upload = received.parsed.target, _upload_of(received)
+        check_completion(self._store, received.parsed.headers)
         sizes = await self._sizes(target, upload)
         short, _ = await self._store.get(_kept_part(target, upload, listed[-1]))
         if short:
@@ -231,14 +235,15 @@ class Uploads:
         )
         require_success(response, answer)
         last = ListedPart(last.number, _quoted_etag(response.headers.get("ETag", "")))
-        complete = _list_of([*(listed[:-1] if short else listed), last])
+        stored_parts = [*(listed[:-1] if short else listed), last]
+        complete = _list_of(stored_parts)
         given = selected(received.parsed.headers, ("if-match", "if-none-match"))
         response, answer = await self._store.read("POST", place(target), f"uploadId={quoted(upload)}", given, complete)
-        await self._store.require_written(place(target), given, response, answer)
+        await require_stored(self._store, target, given, response, answer)
         made = parse_document(answer).findtext("{*}ETag")
         if made is None:  # a failure after the headers were sent
             raise ServiceError("InternalError", "The object store did not complete the upload. Try again.")
-        return made, object_headers(response)
+        return made or _compute_etag(stored_parts), object_headers(response)
 
     async def abort(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
         """Delete an upload with its parts; raises ServiceError NoSuchUpload if there is none."""
@@ -399,6 +404,12 @@ def _parts_in(answer: bytes) -> list[tuple[ListedPart, int, str]]:
         )
         for part in parse_document(answer).iterfind("{*}Part")
     ]
+
+
+def _compute_etag(parts: list[ListedPart]) -> str:
+    """Return the ETag of an object with these parts, which Ceph 16 leaves empty in its response."""
+    digests = b"".join(bytes.fromhex(part.etag.strip('"')) for part in parts)
+    return f'"{md5(digests, usedforsecurity=False).hexdigest()}-{len(parts)}"'
 
 
 def _list_of(parts: list[ListedPart]) -> bytes:

@@ -4,7 +4,7 @@ import pytest
 
 from keystead.core.objects.documents import document, parse_document
 from keystead.errors import ServiceError
-from keystead.services.storage.application import deletions
+from keystead.services.storage.deletions import format_deletions, parse_deletions
 
 
 def test_the_object_store_deletes_what_was_permitted():
@@ -13,8 +13,9 @@ def test_the_object_store_deletes_what_was_permitted():
         ("Object", {"Key": "a/\r", "VersionId": "7", "ETag": '"x-0"'}),
         ("Object", {"Key": "b", "VersionId": ""}),
     ]
-    listed, stored = deletions(document("Delete", [*objects, ("Quiet", "true"), ("Other", "x")]))
-    assert listed == (("a/\r", "7"), ("b", ""))
+    deletions, is_quiet = parse_deletions("bucket", document("Delete", [*objects, ("Quiet", "true"), ("Other", "x")]))
+    assert [(deletion.name.key, deletion.name.version) for deletion in deletions] == [("a/\r", "7"), ("b", "")]
+    stored = format_deletions(deletions, is_quiet=is_quiet)
     found = [(one.tag.rpartition("}")[2], one.text) for one in parse_document(stored).iter() if not len(one)]
     assert found == [("Quiet", "true"), ("Key", "a.2\r"), ("VersionId", "7"), ("ETag", '"x"'), ("Key", "b")]
 
@@ -32,4 +33,4 @@ def test_the_object_store_deletes_what_was_permitted():
 def test_a_list_that_can_be_read_in_two_ways_is_refused(entry):
     """The object store might delete another object than the one that policies were asked about."""
     with pytest.raises(ServiceError, match="MalformedXML"):
-        deletions(f"<Delete><Object>{entry}</Object></Delete>".encode())
+        parse_deletions("bucket", f"<Delete><Object>{entry}</Object></Delete>".encode())

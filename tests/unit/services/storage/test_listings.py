@@ -12,6 +12,7 @@ from keystead.core.objects.requests import parse
 from keystead.errors import ServiceError
 from keystead.services.storage.customers import ReceivedRequest
 from keystead.services.storage.listings import Listings
+from keystead.services.storage.store_products import StoreProduct
 
 
 class Customers:
@@ -31,6 +32,8 @@ def test_the_size_of_a_page_is_a_number_to_policies_too(most):
 
 class Store:
     """An object store with the habits of SeaweedFS: it lists uploads by their ids, two at a time."""
+
+    product = StoreProduct.SEAWEEDFS
 
     def __init__(self, *entries):
         self.entries = entries
@@ -96,6 +99,8 @@ def test_versions_are_listed_newest_first():
 
 class StoreOfVersions:
     """Compares names exactly, and writes U+FFFD for a bell."""
+
+    product = StoreProduct.SEAWEEDFS
 
     def __init__(self, *names):
         self.names, self.requests = names, 0

@@ -13,6 +13,7 @@ from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, KeyId, Region
 from keystead.primitives.secret import Secret
 from keystead.services.storage.customers import DataKey, ReceivedRequest
+from keystead.services.storage.store_products import StoreProduct
 from keystead.services.storage.uploads import Uploads, listed_parts
 
 BLOB = CiphertextBlob(KeyId("0123abcd-0123-4567-89ab-0123456789ab"), 1, bytes(16), bytes(80)).encode()
@@ -21,6 +22,8 @@ DATA_KEY = StoredDataKey(1, True, Region("us-east-1"), AccountId("1" * 12), BLOB
 
 class Store:
     """An object store that answers every request to end an upload as if there were one."""
+
+    product = StoreProduct.OTHER
 
     def __init__(self):
         self.objects = {}

@@ -1,0 +1,178 @@
+"""Deletes objects and versions in the object store, or refuses where the store would do something else."""
+
+from base64 import b64encode
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from functools import partial
+from hashlib import md5
+from typing import Final
+from xml.etree.ElementTree import Element
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.core.objects.documents import Content, document, name_of, parse_document
+from keystead.core.objects.names import key_of, stored_name
+from keystead.core.objects.requests import ObjectName
+from keystead.core.protocols.authentication import MOST_DELETED
+from keystead.errors import ServiceError
+from keystead.services.storage import null_versions
+from keystead.services.storage.answers import object_headers, stored_etags
+from keystead.services.storage.null_versions import VersionStack
+from keystead.services.storage.object_store import ObjectStore, require_success
+from keystead.services.storage.part_records import gathered
+from keystead.services.storage.store_products import StoreProduct
+from keystead.services.storage.stored_objects import place, version_query
+from keystead.services.storage.versions import DELETE_MARKER_HEADER, NULL_VERSION, VERSION_HEADER, read_versioning
+
+_MEMBERS: Final = frozenset(("Key", "VersionId", "ETag"))
+_EMPTY_STACK: Final = VersionStack()
+
+
+class Deletion(msgspec.Struct, frozen=True, gc=False):
+    """An object or a version to delete."""
+
+    name: ObjectName
+    etag: str = ""
+    """The condition ``If-Match``, with ETags as the object store has them."""
+
+
+class _Plan(msgspec.Struct):
+    """What to send to the object store for the deletions of one request."""
+
+    accepted: list[Deletion] = []
+    refused: list[tuple[ObjectName, ServiceError]] = []
+    stacks: dict[str, VersionStack] = {}
+    """By key; only of SeaweedFS, and only in a bucket with versions."""
+
+
+def parse_deletions(bucket: str, body: bytes) -> tuple[list[Deletion], bool]:
+    """Return what DeleteObjects lists, and whether it asks for a quiet result; raises ServiceError.
+
+    The object store gets a list that is written anew from these: it could understand a repeated or nested element in
+    another way, and delete what nobody permitted.
+    """
+    root = parse_document(body)
+    elements = root.findall("{*}Object")
+    if not 0 < len(elements) <= MOST_DELETED:
+        raise ServiceError("MalformedXML", f"The list has to name 1 to {MOST_DELETED} objects.")
+    deletions = []
+    for element in elements:
+        members = {name_of(member): member.text or "" for member in element}
+        if not members.get("Key") or members.keys() - _MEMBERS or len(list(element.iter())) != 1 + len(members):
+            raise ServiceError("MalformedXML", "Each object has one Key, and at most one VersionId and one ETag.")
+        name = ObjectName(bucket, members["Key"], members.get("VersionId", ""))
+        stored_name(name.key)  # raises for a key that is too long
+        deletions.append(Deletion(name, stored_etags("if-match", members.get("ETag", ""))))
+    return deletions, root.findtext("{*}Quiet", "").strip().lower() in ("true", "1")
+
+
+def format_deletions(deletions: Sequence[Deletion], *, is_quiet: bool) -> bytes:
+    """Return the body of DeleteObjects for the object store."""
+    entries = [
+        ("Object", _without_empty(Key=stored_name(entry.name.key), VersionId=entry.name.version, ETag=entry.etag))
+        for entry in deletions
+    ]
+    return document("Delete", [("Quiet", str(is_quiet).lower()), *entries])
+
+
+async def delete_one(store: ObjectStore, deletion: Deletion, headers: Mapping[str, str]) -> Mapping[str, str]:
+    """Serve DeleteObject, and return the headers of its response; raises ServiceError."""
+    plan = await _make_plan(store, [deletion])
+    for _, error in plan.refused:
+        raise error
+    (accepted,) = plan.accepted
+    name, stack = accepted.name, plan.stacks.get(accepted.name.key, _EMPTY_STACK)
+    result: Mapping[str, str]
+    if stack.is_null_current and name.version not in ("", NULL_VERSION):
+        # Unlike DeleteObject, SeaweedFS's DeleteObjects leaves the version null current.
+        result = _as_headers(name, await _send_list(store, plan.accepted, headers, is_quiet=False))
+    else:
+        condition = {"if-match": accepted.etag} if accepted.etag else {}
+        response, body = await store.read("DELETE", place(name), version_query(name), {**headers, **condition})
+        require_success(response, body)
+        result = object_headers(response)
+    await _finish(store, plan)
+    return result
+
+
+async def delete_several(
+    store: ObjectStore, deletions: Sequence[Deletion], headers: Mapping[str, str], *, is_quiet: bool
+) -> Element:
+    """Serve DeleteObjects, and return its result; raises ServiceError."""
+    plan = await _make_plan(store, deletions)
+    errors: list[tuple[str, Content]] = [
+        ("Error", _without_empty(Key=name.key, VersionId=name.version, Code=error.code, Message=error.message or ""))
+        for name, error in plan.refused
+    ]
+    result = parse_document(document("DeleteResult", errors))
+    if plan.accepted:
+        result.extend(await _send_list(store, plan.accepted, headers, is_quiet=is_quiet))
+        await _finish(store, plan)
+    return result
+
+
+async def _make_plan(store: ObjectStore, deletions: Sequence[Deletion]) -> _Plan:
+    plan, bucket = _Plan(), deletions[0].name.bucket
+    versioning = await read_versioning(store, bucket) if store.product is StoreProduct.SEAWEEDFS else ""
+    version_ids: defaultdict[str, set[str]] = defaultdict(set)
+    for deletion in deletions:
+        if versioning == "Suspended" or (versioning and deletion.name.version):
+            version_ids[deletion.name.key].add(deletion.name.version)
+    reads = [partial(null_versions.read_stack, store, ObjectName(bucket, key)) for key in version_ids]
+    plan.stacks = dict(zip(version_ids, await gathered(reads), strict=True))
+    for deletion in deletions:
+        name, stack = deletion.name, plan.stacks.get(deletion.name.key, _EMPTY_STACK)
+        try:
+            if deletion.etag and store.product is StoreProduct.CEPH:
+                raise ServiceError("NotImplemented", "The object store (Ceph) ignores the condition of a deletion.")
+            stack.check_deletion(name.version, version_ids[name.key])
+            is_suspended = versioning == "Suspended" and not name.version
+            plan.accepted.append(_avoid_null_marker(deletion, stack) if is_suspended else deletion)
+        except ServiceError as error:
+            plan.refused.append((name, error))
+    return plan
+
+
+def _avoid_null_marker(deletion: Deletion, stack: VersionStack) -> Deletion:
+    """Return what removes an object while versioning is suspended, without a new delete marker ``null``."""
+    if deletion.etag and not stack.is_null_current and not stack.needs_delete_marker:
+        raise ServiceError("PreconditionFailed", "At least one of the pre-conditions you specified did not hold")
+    if stack.has_null_marker:
+        return deletion
+    if stack.needs_delete_marker:
+        raise null_versions.refuse_delete_marker()
+    return replace(deletion, name=replace(deletion.name, version=NULL_VERSION))
+
+
+async def _finish(store: ObjectStore, plan: _Plan) -> None:
+    for name in (deletion.name for deletion in plan.accepted):
+        if name.version == NULL_VERSION and name.key in plan.stacks:
+            await null_versions.finish_null_deletion(store, name, plan.stacks[name.key])
+
+
+async def _send_list(
+    store: ObjectStore, deletions: Sequence[Deletion], headers: Mapping[str, str], *, is_quiet: bool
+) -> Element:
+    """Send DeleteObjects, and return its result with the keys that clients know."""
+    body = format_deletions(deletions, is_quiet=is_quiet)
+    digest = {"content-md5": b64encode(md5(body, usedforsecurity=False).digest()).decode()}
+    response, content = await store.read("POST", deletions[0].name.bucket, "delete", {**headers, **digest}, body)
+    require_success(response, content)
+    result = parse_document(content)
+    for key in result.iterfind("*/{*}Key"):
+        key.text = key_of(key.text or "")
+    return result
+
+
+def _as_headers(name: ObjectName, result: Element) -> dict[str, str]:
+    """Return the result of DeleteObjects for one version as DeleteObject has it; raises ServiceError."""
+    if (code := result.findtext("{*}Error/{*}Code")) is not None:
+        known = code if code in ("AccessDenied", "PreconditionFailed") else "InternalError"
+        raise ServiceError(known, result.findtext("{*}Error/{*}Message"))
+    is_marker = result.findtext("{*}Deleted/{*}DeleteMarker") == "true"
+    return {VERSION_HEADER: name.version} | ({DELETE_MARKER_HEADER: "true"} if is_marker else {})
+
+
+def _without_empty(**members: str) -> dict[str, str]:
+    return {name: value for name, value in members.items() if value}

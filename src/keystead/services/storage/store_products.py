@@ -1,0 +1,28 @@
+"""Recognizes the object stores that are known to acknowledge some requests without doing what they ask."""
+
+import re
+from collections.abc import Mapping
+from enum import Enum
+from typing import Final
+
+_CEPH_REQUEST_ID: Final = re.compile(r"tx[0-9a-f]{21}-[0-9a-f]{10}-.+")
+"""OpenStack Swift begins its ids alike, but adds no zone."""
+
+
+class StoreProduct(Enum):
+    """The software of an object store."""
+
+    SEAWEEDFS = "SeaweedFS"
+    CEPH = "Ceph"
+    OTHER = "other"
+    """Expected to behave like Amazon S3."""
+
+
+def recognize_product(headers: Mapping[str, str]) -> StoreProduct:
+    """Return the product that sent a response with these headers."""
+    if headers.get("Server", "").startswith("SeaweedFS"):
+        return StoreProduct.SEAWEEDFS
+    # Ceph 16 sends no Server header.
+    if _CEPH_REQUEST_ID.fullmatch(headers.get("x-amz-request-id", "")):
+        return StoreProduct.CEPH
+    return StoreProduct.OTHER

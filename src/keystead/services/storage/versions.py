@@ -1,0 +1,68 @@
+"""Asks the object store about the versioning of a bucket and the versions of one object."""
+
+from datetime import datetime
+from http import HTTPStatus
+from typing import Final
+from urllib.parse import unquote_plus
+
+import msgspec
+
+from keystead.core.objects.documents import name_of, parse_document
+from keystead.core.objects.names import stored_name
+from keystead.core.objects.requests import ObjectName
+from keystead.services.storage.object_store import ObjectStore, StoreError, quoted, require_success
+from keystead.services.storage.store_products import StoreProduct
+
+NULL_VERSION: Final = "null"
+VERSION_HEADER: Final = "x-amz-version-id"
+DELETE_MARKER_HEADER: Final = "x-amz-delete-marker"
+SEAWEEDFS_FOLDER_SUFFIX: Final = ".versions"
+"""SeaweedFS keeps all versions of an object but a ``null`` one with content in a folder whose name ends so."""
+MAX_LISTED_VERSIONS: Final = 1_000
+
+
+class StoredVersion(msgspec.Struct, frozen=True, gc=False):
+    """A version or a delete marker in a listing."""
+
+    id: str
+    is_latest: bool
+    is_delete_marker: bool
+    modified: datetime
+
+
+async def read_versioning(store: ObjectStore, bucket: str) -> str:
+    """Return ``Enabled``, ``Suspended``, or the empty string if the bucket never had versions."""
+    response, body = await store.read("GET", bucket, "versioning")
+    require_success(response, body)
+    return parse_document(body).findtext("{*}Status") or ""
+
+
+async def list_versions(store: ObjectStore, name: ObjectName, limit: int = MAX_LISTED_VERSIONS) -> list[StoredVersion]:
+    """Return the newest versions of an object; of SeaweedFS, those in its folder."""
+    key, is_folder = stored_name(name.key), store.product is StoreProduct.SEAWEEDFS
+    prefix = key + SEAWEEDFS_FOLDER_SUFFIX if is_folder else key
+    query = f"versions&encoding-type=url&max-keys={limit}&prefix={quoted(prefix)}"
+    response, body = await store.read("GET", name.bucket, query)
+    require_success(response, body)
+    return [
+        StoredVersion(
+            id=entry.findtext("{*}VersionId", ""),
+            is_latest=entry.findtext("{*}IsLatest") == "true",
+            is_delete_marker=name_of(entry) == "DeleteMarker",
+            modified=datetime.fromisoformat(entry.findtext("{*}LastModified", "")),
+        )
+        for entry in parse_document(body)
+        if name_of(entry) in ("Version", "DeleteMarker")
+        and (is_folder or unquote_plus(entry.findtext("{*}Key", "")) == key)
+    ]
+
+
+async def explain_missing(store: ObjectStore, name: ObjectName, error: StoreError) -> StoreError:
+    """Return the error of Amazon S3 for a failed read. SeaweedFS and Ceph do not say that they met a delete marker."""
+    if error.code not in ("NoSuchKey", "NoSuchVersion") or store.product is StoreProduct.OTHER:
+        return error
+    for version in await list_versions(store, name, MAX_LISTED_VERSIONS if name.version else 1):
+        if version.is_delete_marker and (version.id == name.version if name.version else version.is_latest):
+            status = HTTPStatus.METHOD_NOT_ALLOWED if name.version else HTTPStatus.NOT_FOUND
+            return StoreError(status, b"", {DELETE_MARKER_HEADER: "true", VERSION_HEADER: version.id})
+    return error

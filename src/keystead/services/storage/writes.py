@@ -1,0 +1,75 @@
+"""Writes clients' objects to the object store, or refuses where the store would not keep what the request asks for."""
+
+from collections.abc import AsyncIterable, Mapping
+from typing import Final
+
+from aiohttp import ClientResponse
+
+from keystead.core.objects.descriptions import TAGGING
+from keystead.core.objects.requests import ObjectName
+from keystead.errors import ServiceError
+from keystead.services.storage.null_versions import can_evaluate_conditions, require_visible
+from keystead.services.storage.object_store import ObjectStore
+from keystead.services.storage.store_products import StoreProduct
+from keystead.services.storage.stored_objects import place
+from keystead.services.storage.versions import VERSION_HEADER, read_versioning
+
+WRITE_CONDITIONS: Final = ("if-match", "if-none-match")
+
+
+async def write_object(
+    store: ObjectStore, name: ObjectName, headers: Mapping[str, str], content: AsyncIterable[bytes]
+) -> ClientResponse:
+    """Store ciphertext with PutObject, and return the response; raises ServiceError."""
+    _check_metadata(store, headers)
+    if _has_condition(headers) and not await honours_conditions(store, name):
+        if store.product is StoreProduct.CEPH:
+            raise _refuse(store, "ignores conditions in a bucket with versions", "Use a bucket without versions.")
+        raise _refuse(store, "misjudges conditions on this object while versioning is suspended", "Enable versioning.")
+    response, body = await store.read("PUT", place(name), "", headers, content)
+    await require_stored(store, name, headers, response, body)
+    return response
+
+
+async def require_stored(
+    store: ObjectStore, name: ObjectName, headers: Mapping[str, str], response: ClientResponse, body: bytes
+) -> None:
+    """Raise ServiceError unless the response is that of a write which readers will see."""
+    await store.require_written(place(name), headers, response, body)
+    await require_visible(store, name, response.headers.get(VERSION_HEADER, ""))
+
+
+async def honours_conditions(store: ObjectStore, name: ObjectName) -> bool:
+    """Whether a PutObject of this object can have a condition."""
+    if store.product is StoreProduct.SEAWEEDFS:
+        return await can_evaluate_conditions(store, name)
+    return store.product is not StoreProduct.CEPH or not await read_versioning(store, name.bucket)
+
+
+def check_new_upload(store: ObjectStore, headers: Mapping[str, str]) -> None:
+    """Raise ServiceError NotImplemented if the object of a multipart upload would lose one of these headers."""
+    _check_metadata(store, headers)
+    if store.product is StoreProduct.CEPH and any(name.startswith((TAGGING, "x-amz-object-lock-")) for name in headers):
+        raise _refuse(
+            store, "loses the tags and locks of a multipart upload", "Put them on the object when it is complete."
+        )
+
+
+def check_completion(store: ObjectStore, headers: Mapping[str, str]) -> None:
+    """Raise ServiceError NotImplemented if the store would ignore a condition of CompleteMultipartUpload."""
+    if store.product is StoreProduct.CEPH and _has_condition(headers):
+        raise _refuse(store, "ignores If-Match and If-None-Match of a multipart upload", "Use PutObject.")
+
+
+def _check_metadata(store: ObjectStore, headers: Mapping[str, str]) -> None:
+    # The names are sealed with the object, so it could not be read under other ones.
+    if store.product is StoreProduct.CEPH and (names := [name for name in headers if "_" in name]):
+        raise _refuse(store, f"changes the underscores in {names[0]}", "Use hyphens in the names of metadata.")
+
+
+def _has_condition(headers: Mapping[str, str]) -> bool:
+    return any(name in headers for name in WRITE_CONDITIONS)
+
+
+def _refuse(store: ObjectStore, fault: str, remedy: str) -> ServiceError:
+    return ServiceError("NotImplemented", f"The object store ({store.product.value}) {fault}. {remedy}")

@@ -1,0 +1,143 @@
+"""Where the storage service may differ from Amazon S3, as ``docs/reference/object-storage.md`` says.
+
+It may refuse these requests and no others, so a service that refuses too much fails as well.
+"""
+
+import re
+from dataclasses import replace
+
+from tests.acceptance.s3_model.client import Request, Response
+from tests.acceptance.s3_model.reference import (
+    NULL,
+    Bucket,
+    S3Error,
+    Version,
+    is_conditional,
+    misleads,
+    parse_rules,
+    parse_tag_set,
+)
+
+SEAWEEDFS, RADOSGW = "SeaweedFS", "radosgw"
+REFUSAL = "NotImplemented"
+
+
+def may_refuse(model: Bucket, store: str, request: Request) -> bool:
+    if store == RADOSGW and _is_beyond_radosgw(model, request):
+        return True
+    if request.operation in ("put_object", "copy_object") and is_conditional(request.arguments):
+        is_suspended = store == SEAWEEDFS and model.versioning == "Suspended"
+        return is_suspended and any(version.id != NULL for version in model.versions(request.arguments["Key"])[:1])
+    if request.operation == "delete_object":
+        return store == SEAWEEDFS and _needs_correct_null_version(model, request)
+    if request.operation == "put_bucket_lifecycle_configuration":
+        rules = parse_rules(request.arguments["LifecycleConfiguration"])
+        return any(misleads(rules, key, version) for key, versions in model.objects.items() for version in versions)
+    try:
+        changed = _change_tags(model, request)
+    except S3Error:
+        return False
+    return changed is not None and misleads(model.rules, request.arguments["Key"], changed)
+
+
+def _is_beyond_radosgw(model: Bucket, request: Request) -> bool:
+    arguments = request.arguments
+    is_write = request.operation in ("put_object", "copy_object")
+    if is_conditional(arguments) and (model.versioning or not is_write):
+        return True
+    if request.operation == "create_multipart_upload" and any(
+        re.match("ObjectLock|Tagging", name) for name in arguments
+    ):
+        return True
+    names = list(arguments.get("Metadata", {}))
+    if request.operation == "copy_object":
+        names += [
+            name for v in model.versions(arguments["CopySource"]["Key"]) for name in v.headers.get("Metadata", {})
+        ]
+    return any("_" in name for name in names)
+
+
+def _needs_correct_null_version(model: Bucket, request: Request) -> bool:
+    """Whether a deletion puts a delete marker ``null`` above a version, or makes ``null`` current above one."""
+    versions, version_id = model.versions(request.arguments["Key"]), request.arguments.get("VersionId")
+    if version_id is None:
+        others = [version for version in versions if version.id != NULL]
+        return model.versioning == "Suspended" and bool(others) and not others[0].is_delete_marker
+    return [version.id for version in versions[:2]] == [version_id, NULL] and len(versions) > 2
+
+
+def _change_tags(model: Bucket, request: Request) -> Version | None:
+    """Return the stored version whose tags a request changes, with the new tags."""
+    arguments = request.arguments
+    if request.operation in ("put_object_tagging", "delete_object_tagging"):
+        tags = parse_tag_set(arguments.get("Tagging", {}).get("TagSet", []))
+        return replace(model.find(arguments["Key"], arguments.get("VersionId")), tags=tags)
+    return None
+
+
+def is_atomic(model: Bucket, request: Request) -> bool:
+    """Whether a request takes effect at one moment. As in S3, a copy first reads and later writes, unless in place."""
+    if request.operation != "copy_object" or request.arguments["CopySource"].get("VersionId", NULL) != NULL:
+        return True
+    return model.is_in_place(request.arguments) and not (model.rules and "Tagging" in request.arguments)
+
+
+def absorb_unlisted_parts(model: Bucket, store: str, request: Request, response: Response) -> bool:
+    """Whether a completion failed because Ceph wants all uploaded parts in the list; if so, record the attempt."""
+    if (store, request.operation, response.error) != (RADOSGW, "complete_multipart_upload", "InvalidPart"):
+        return False
+    upload, parts = model.uploads[request.arguments["UploadId"]], request.arguments["MultipartUpload"]["Parts"]
+    upload.attempted_parts = parts
+    return len(parts) < len(upload.parts)
+
+
+def tolerate(model: Bucket, store: str, request: Request, response: Response) -> tuple[Request, Response]:
+    """Return what Amazon S3 would have been asked and answered, where a store differs without harm."""
+    arguments = request.arguments
+    if response.error:
+        return request, response
+    if request.operation == "list_parts" and store == SEAWEEDFS and arguments["UploadId"] in model.uploads:
+        replaced = model.uploads[arguments["UploadId"]].replaced_etags
+        return request, Response({"Parts": [part for part in response.members["Parts"] if part[1] not in replaced]})
+    if request.operation == "list_object_versions" and store == SEAWEEDFS:
+        return request, _tolerate_listed_null_versions(model, request, response)
+    is_plain_deletion = request.operation == "delete_object" and "VersionId" not in arguments
+    if is_plain_deletion and not response.members.get("DeleteMarker") and _may_omit_marker(model, store, request):
+        version_id = NULL if model.versioning == "Suspended" and store == SEAWEEDFS else "none"
+        return Request("delete_object", arguments | {"VersionId": version_id}), response
+    return request, response
+
+
+def _tolerate_listed_null_versions(model: Bucket, request: Request, response: Response) -> Response:
+    """Allow another ETag for a multipart version ``null``, and another position if it may be on another page."""
+    expected = model.list_object_versions(**request.arguments)["Versions"]
+    etags = {entry[0]: entry[3] for entry in expected if entry[1] == NULL and not entry[3].endswith('-0"')}
+    listed = [
+        (key, version_id, is_latest, etags.get(key, etag) if version_id == NULL else etag, size)
+        for key, version_id, is_latest, etag, size in response.members["Versions"]
+    ]
+    others, expected_others = ([entry for entry in entries if entry[1] != NULL] for entries in (listed, expected))
+    if "PaginationConfig" in request.arguments and others == expected_others and sorted(listed) == sorted(expected):
+        listed = expected
+    return Response(response.members | {"Versions": listed})
+
+
+def _may_omit_marker(model: Bucket, store: str, request: Request) -> bool:
+    """Whether a deletion may leave no new delete marker, because that would hide nothing."""
+    if store == RADOSGW:
+        return any(version.is_delete_marker for version in model.versions(request.arguments["Key"])[:1])
+    return model.versioning == "Suspended" and not _needs_correct_null_version(model, request)
+
+
+def expire(model: Bucket, keys: list[str], current_markers: dict[str, str]) -> None:
+    """Expire the current versions of these keys. ``current_markers`` has the ids that the store has chosen.
+
+    Stores may give the delete marker an id although versioning is suspended, and remove markers that hide nothing.
+    """
+    for key in keys:
+        versions = model.versions(key)
+        kept = [version for version in versions if version.id != NULL or model.versioning == "Enabled"]
+        model.objects[key] = [Version(current_markers.get(key, NULL)), *kept] if model.versioning else []
+    for key, versions in model.objects.items():
+        if len(versions) == 1 and versions[0].is_delete_marker and key not in current_markers:
+            versions.clear()

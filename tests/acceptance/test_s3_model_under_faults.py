@@ -1,0 +1,119 @@
+"""Random histories with concurrent clients and kills, on the embedded object store and on Ceph's gateway."""
+
+from contextlib import suppress
+from functools import partial
+from threading import Event
+
+import pytest
+from botocore.exceptions import BotoCoreError, ClientError
+
+from tests.acceptance.radosgw import running_radosgw
+from tests.acceptance.s3_model.history import History
+from tests.acceptance.s3_model.machine import run_histories
+from tests.acceptance.s3_model.store_limits import RADOSGW, REFUSAL, SEAWEEDFS
+from tests.acceptance.s3_model.targets import NO_RETRIES, create_target, find_embedded_store, run_embedded_maintenance
+from tests.acceptance.service import running
+from tests.acceptance.storage_process import running_storage
+from tests.cluster.control_plane import eventually
+from tests.effort import effort
+
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("s3-model-under-faults"), pytest.mark.timeout(7200)]
+
+
+@pytest.fixture(scope="module")
+def installation(tmp_path_factory):
+    with running(tmp_path_factory.mktemp("s3-model") / "data", "--storage", "--storage-port", "0") as service:
+        yield service
+
+
+@pytest.fixture(scope="module")
+def gateway(tmp_path_factory):
+    with running_radosgw(tmp_path_factory.mktemp("ceph")) as started:
+        yield started
+
+
+@pytest.fixture(params=[SEAWEEDFS, RADOSGW])
+def store(request):
+    return request.param
+
+
+@pytest.fixture
+def process(request, installation, store):
+    with running_storage(
+        installation.data, request.getfixturevalue("gateway") if store == RADOSGW else None
+    ) as started:
+        yield started
+
+
+@pytest.fixture
+def target(request, installation, store, process):
+    apply_rules = partial(run_embedded_maintenance, installation)
+    if store == RADOSGW:
+        apply_rules = request.getfixturevalue("gateway").apply_lifecycle_rules
+    return create_target(installation, process.s3(retries=NO_RETRIES), store, apply_rules)
+
+
+@pytest.mark.parametrize("store", [RADOSGW])
+def test_one_client(target):
+    run_histories(target, effort(10, 200))
+
+
+def test_concurrent_clients(target):
+    run_histories(target, effort(10, 100), has_races=True)
+
+
+def test_killed_storage_service(target, process):
+    def restart(delay_seconds):
+        Event().wait(delay_seconds)
+        process.kill()
+        process.start()
+
+    run_histories(target, effort(3, 30), restarts=[restart])
+
+
+@pytest.mark.parametrize("store", [SEAWEEDFS])
+def test_killed_object_store(installation, target):
+    s3 = target.client.s3
+    s3.create_bucket(Bucket="probe")
+    s3.put_object(Bucket="probe", Key="before", Body=b"readable")
+
+    def is_usable():
+        with suppress(BotoCoreError, ClientError):
+            s3.put_object(Bucket="probe", Key="after", Body=b"writable")
+            return s3.get_object(Bucket="probe", Key="before")["Body"].read()
+        return False
+
+    def restart(delay_seconds):
+        weed = find_embedded_store(installation)
+        Event().wait(delay_seconds)
+        weed.kill()
+        installation.wait_for_line("object-store ended")
+        eventually(is_usable, "the object store")
+
+    run_histories(target, effort(2, 10), restarts=[restart])
+
+
+@pytest.mark.parametrize("store", [RADOSGW])
+def test_what_ceph_would_ignore_or_lose_is_refused(target):
+    history = History(target)
+    etag = history.call("put_object", Key="a", Body=b"content", Tagging="team=a+b").members["ETag"]
+    upload = {"Key": "a", "UploadId": history.call("create_multipart_upload", Key="a").members["UploadId"]}
+    part = history.call("upload_part", **upload, PartNumber=1, Body=b"part").members["ETag"]
+    complete = partial(
+        history.call,
+        "complete_multipart_upload",
+        **upload,
+        MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": part}]},
+    )
+    history.call("copy_object", Key="b", CopySource={"Key": "a"}, IfMatch=etag)
+    refused = [
+        history.call("put_object", Key="a", Body=b"unreadable", Metadata={"snake_case": "1"}),
+        history.call("create_multipart_upload", Key="a", Tagging="state=draft"),
+        history.call("delete_object", Key="a", IfMatch=etag),
+        complete(IfNoneMatch="*"),
+    ]
+    history.call("put_bucket_versioning", VersioningConfiguration={"Status": "Enabled"})
+    refused.append(history.call("put_object", Key="a", Body=b"second", IfNoneMatch="*"))
+    assert {response.error for response in refused} == {REFUSAL}
+    complete()
+    history.finish()

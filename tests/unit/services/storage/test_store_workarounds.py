@@ -1,0 +1,92 @@
+"""Decisions about what an object store would do wrongly. ``tests/acceptance/s3_model`` tries them on real stores."""
+
+from datetime import UTC, datetime
+from random import Random  # noqa: TID251 - the seed is the same in each run
+
+import pytest
+
+from keystead.core.objects.data_keys import write_tagging
+from keystead.core.objects.documents import document
+from keystead.core.objects.lifecycle import TagFilter, find_tag_filters
+from keystead.errors import ServiceError
+from keystead.services.storage.null_versions import VersionStack
+from keystead.services.storage.store_products import StoreProduct, recognize_product
+from keystead.services.storage.versions import StoredVersion
+from tests.simulators.object_store import SimObjectStore, StoreResponse
+from tests.unit.services.storage.test_objects import within
+
+DRAFT = {"Key": "state", "Value": "draft"}
+RULES = document("LifecycleConfiguration", {"Rule": {"ID": "drafts", "Status": "Enabled", "Filter": {"Tag": DRAFT}}})
+
+
+def at(second):
+    return datetime(2026, 1, 1, second=second, tzinfo=UTC)
+
+
+@pytest.mark.parametrize(
+    ("headers", "product"),
+    [
+        ({"Server": "SeaweedFS 8000GB 4.48"}, StoreProduct.SEAWEEDFS),
+        ({"x-amz-request-id": "tx00000e7a9d7b5e07dfab9-006b2f3c75-100d-default"}, StoreProduct.CEPH),
+        ({"x-amz-request-id": "tx00000e7a9d7b5e07dfab9-006b2f3c75"}, StoreProduct.OTHER),
+        ({"Server": "AmazonS3", "x-amz-request-id": "0A49CE4060975EAC"}, StoreProduct.OTHER),
+    ],
+)
+def test_a_store_is_recognized_by_its_response(headers, product):
+    assert recognize_product(headers) is product
+
+
+@pytest.mark.parametrize(
+    ("null_second", "deleted", "is_refused"),
+    [
+        (2, {"6new"}, True),
+        (1, {"6new"}, False),
+        (2, {"6new", "null"}, False),
+        (2, {"6new", "7old"}, False),
+    ],
+)
+def test_the_current_version_stays_if_seaweedfs_would_skip_the_null_version(null_second, deleted, is_refused):
+    folder = [
+        StoredVersion("6new", is_latest=True, is_delete_marker=False, modified=at(3)),
+        StoredVersion("7old", is_latest=False, is_delete_marker=False, modified=at(1)),
+    ]
+    stack = VersionStack(folder, at(null_second))
+    if is_refused:
+        with pytest.raises(ServiceError, match="cannot make the version null current"):
+            stack.check_deletion("6new", deleted)
+    else:
+        stack.check_deletion("6new", deleted)
+
+
+def test_only_enabled_rules_with_tags_have_a_tag_filter():
+    rules = [
+        ("Rule", {"ID": "both", "Status": "Enabled", "Filter": {"And": {"Prefix": "a", "Tag": DRAFT}}}),
+        ("Rule", {"ID": "off", "Status": "Disabled", "Filter": {"Tag": DRAFT}}),
+        ("Rule", {"ID": "prefix", "Status": "Enabled", "Filter": {"Prefix": "a"}}),
+    ]
+    assert find_tag_filters(document("LifecycleConfiguration", rules)) == [
+        TagFilter("both", "a", frozenset({("state", "draft")}))
+    ]
+
+
+class StoreWithLateRule(SimObjectStore):
+    """Gets a lifecycle rule right after it was first asked for its rules."""
+
+    has_rule = False
+
+    def _of_bucket(self, method, name, asked):
+        if "lifecycle" not in asked:
+            return super()._of_bucket(method, name, asked)
+        had_rule, self.has_rule = self.has_rule, True
+        return StoreResponse(200, content=RULES) if had_rule else StoreResponse(404)
+
+
+def test_a_change_of_tags_is_undone_if_a_conflicting_rule_arrives_meanwhile():
+    async def scenario(installation):
+        entries, installation.store = installation.store.entries, StoreWithLateRule(Random(1))
+        installation.store.entries = entries
+        response = await installation.call("PUT", "/bucket/old?tagging", body=write_tagging({"state": "final"}))
+        assert response.status == 501
+        assert (await installation.read())[2] == {"state": "draft"}
+
+    within(scenario, x_amz_tagging="state=draft")
