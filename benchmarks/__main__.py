@@ -23,6 +23,7 @@ NAMES: Final = (
     "devices",
     "storage",
     "roles",
+    "iam",
     "scale",
 )
 """Sub-benchmarks: modules of this package with a function ``measure(options) -> list[Figure]``."""

@@ -128,7 +128,7 @@ _OF_TOKENS = {
 _ROLE = "core/identities/operations/assume_role.py"
 _ENDS = "core/identities/session_ends.py"
 _SUBJECTS = "core/identities/operations/subjects.py"
-_CREDENTIALS = "services/authentication/credentials.py"
+_CREDENTIALS = "services/authentication/snapshot.py"
 _REQUESTS = "services/authentication/identity_requests.py"
 _TAKING = "unit/services/authentication/test_assume_role.py"
 _ENDING = "unit/core/identities/test_session_ends.py"
@@ -151,12 +151,21 @@ _OF_ROLES = {
     "tags need no permission": Mistake(_ROLE, '("sts:TagSession",) if tags else ()', "()", _TAKING),
     "a chain begins anew with each link": Mistake(_ROLE, "before.began", "before.issued", _TAKING),
     "a chain forgets its origin": Mistake(_ROLE, "before.origin or before.key.id", "before.key.id", _TAKING),
-    "a chain escapes its end": Mistake(_ENDS, "session.began < one.before", "session.issued < one.before", _ENDING),
+    "a chain escapes its end": Mistake(_ENDS, "session.began < self._ended", "session.issued < self._ended", _ENDING),
     "a session outlives its issuer": without(_ENDS, "issuer not in self._issuers", _WEB),
     "a session outlives whom it came from": without(_ENDS, "not self._unique_ids.issuperset(session.chain)", _ENDING),
-    "ended sessions are not refused": without(_CREDENTIALS, "self._session_ends.has_ended(session)", _TAKING),
-    "ended sessions stay in the cache": Mistake(
-        _CREDENTIALS, "        )\n        self._sessions.clear()", "        )", _TAKING
+    "ended sessions are not refused": without(_CREDENTIALS, "self.index.session_ends.has_ended(session)", _TAKING),
+    "a first login may be in the future": Mistake(
+        "core/identities/session.py",
+        "session.began <= session.issued <=",
+        "session.issued <=",
+        "unit/services/authentication/test_forged_sessions.py",
+    ),
+    "a higher generation undoes a revocation": Mistake(
+        "core/identities/merging.py",
+        "if is_in_other and other_generation",
+        "if other_generation",
+        "unit/services/authentication/test_forks.py",
     ),
     "an inactive access key signs": Mistake(
         _CREDENTIALS, "if key.active", "if True", "unit/services/authentication/test_terraform_calls.py"

@@ -10,6 +10,7 @@ from tests.fuzzing import (
     formats,
     http_requests,
     identity_requests,
+    identity_store,
     signatures,
 )
 
@@ -31,6 +32,10 @@ TARGETS = {
     "forms": Target(identity_requests.check_form, identity_requests.FORM_SEEDS, 400),
     "keys of identity providers": Target(identity_requests.check_keys, identity_requests.KEY_SEEDS, 200),
     "tokens of identity providers": Target(identity_requests.check_token, identity_requests.TOKEN_SEEDS, 400),
+    "fetched keys, to the store": Target(identity_store.check_fetched_keys, identity_store.KEY_SEEDS, 100),
+    "signed claims, to the trail": Target(identity_store.check_signed_claims, identity_store.CLAIM_SEEDS, 50),
+    "IAM requests, to the store": Target(identity_store.check_request, identity_store.REQUEST_SEEDS, 100),
+    "stores of other hosts": Target(identity_store.check_store_of_other_host, identity_store.STORE_SEEDS, 200),
     "XML": Target(documents.check_xml, documents.XML_SEEDS, 800),
     "policies": Target(documents.check_policy, documents.POLICY_SEEDS, 1_000),
     "tokens, records and messages": Target(formats.check, formats.SEEDS, 1_500),

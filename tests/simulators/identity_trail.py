@@ -8,6 +8,7 @@ from keystead.bootstrap.identity_trail import opened_trail, trail_folder
 from keystead.core.audit.identity_events import act_of_host
 from keystead.core.audit.reading import AuditEntry, TrailReader
 from keystead.core.domain.state import Permission
+from keystead.core.identities.history import HISTORY_LEVEL
 from keystead.core.ports import AppendOnlyLog
 from keystead.host.roles import AUTHENTICATION, OPERATOR_KEY
 from keystead.host.system import HostDisk, HostLog
@@ -27,7 +28,7 @@ ACT = act_of_host(bytes(16), "ada", "principal-put", SERVICE.operator.id)
 def memory_trail(log: MemoryLog | None = None) -> IdentityTrail:
     """Return a trail in memory."""
     disk = MemoryDisk(SeededRandomness(1, "trail"))
-    return IdentityTrail(lambda: disk, log or MemoryLog(), KEY, SettableClock())
+    return IdentityTrail(lambda: disk, log or MemoryLog(), KEY, SettableClock(), lambda: HISTORY_LEVEL)
 
 
 def first_start(data: Path, account: AccountId) -> tuple[str, str]:
@@ -41,7 +42,7 @@ def first_start(data: Path, account: AccountId) -> tuple[str, str]:
 def change(folder: Path, repository: str) -> Iterator[SealedCredentials]:
     """Return the block of a command on the host with this folder."""
     with (
-        opened_trail(folder, KEY) as trail,
+        opened_trail(folder, KEY, folder) as trail,
         changing(HostDisk(folder), SystemRandomness(), repository, Witness(trail, ACT)) as credentials,
     ):
         yield credentials

@@ -8,6 +8,7 @@ from keystead.core.protocols.authentication import (
     Batch,
     Challenge,
     Denied,
+    DifferingRegisterRequest,
     Introduction,
     KeyStoreKeys,
     KeyStoreKeysRequest,
@@ -32,6 +33,7 @@ _BATCH = Batch(7, (_REQUEST,))
 _REGISTER_REQUEST = NewestRegisterRequest(
     operator=_INTRODUCTION.operator, nonce=bytes(32), recipient=bytes(1216), generation=7, key_id=bytes(range(8))
 )
+_DIFFERING_REQUEST = DifferingRegisterRequest(**msgspec.structs.asdict(_REGISTER_REQUEST), fingerprint=bytes(range(32)))
 _REGISTER = NewestRegister(_INTRODUCTION.operator, b"sealed register", b"sealed key")
 _KEYS_REQUEST = KeyStoreKeysRequest(bytes(range(32)), bytes(1216), _INTRODUCTION.signature)
 _KEYS = KeyStoreKeys(_INTRODUCTION.operator, b"sealed keys")
@@ -57,6 +59,7 @@ def generate() -> list[Vector]:
         _vector("ok: challenge", "front end", "ok", encode(_CHALLENGE)),
         _vector("ok: verdicts", "front end", "ok", verdicts),
         _vector("ok: newest register request", "service", "ok", encode(_REGISTER_REQUEST)),
+        _vector("ok: differing register request", "service", "ok", encode(_DIFFERING_REQUEST)),
         _vector("ok: newest register", "other service", "ok", encode(_REGISTER)),
         _vector("ok: records to renew", "service", "ok", encode(RenewRecords(2, (("documents", b"sealed"),)))),
         _vector("ok: renewed records", "storage service", "ok", encode(RenewedRecords(3, (b"sealed again", b"")))),

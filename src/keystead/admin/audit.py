@@ -31,7 +31,7 @@ from keystead.host import data_directory, role_configuration, roles, system, ter
 from keystead.identifiers import is_key_id, parse_arn
 from keystead.services.archiver.archives import Archive
 
-_OF_SERVICE: Final = ("fetch-keys", "follow-domain")
+_OF_SERVICE: Final = ("fetch-keys", "follow-domain", "merge-register")
 """What the authentication service does with the register by itself."""
 _SUFFIX: Final = ".log"
 _BEGINNING: Final = 64 * 1024

@@ -12,6 +12,7 @@ from keystead.bootstrap.identity_trail import opened_trail, trail_folder
 from keystead.core.audit.identity_events import Act, act_of_host
 from keystead.core.request_ids import RequestIds
 from keystead.host import roles
+from keystead.host.data_directory import DOMAIN
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.trail import IdentityTrail
 from keystead.transport.session_keeper import OperatorIdentity
@@ -37,7 +38,7 @@ def acting(data: Path, command: str) -> Iterator[tuple[IdentityTrail, Act]]:
 
     Raises OperatorError without the key that signs the trail.
     """
-    with opened_trail(data / roles.AUTHENTICATION, _identity(data).key) as trail:
+    with opened_trail(data / roles.AUTHENTICATION, _identity(data).key, data / DOMAIN) as trail:
         yield trail, act_of_host(RequestIds(SystemRandomness()).make(), _user(), f"principal-{command}", trail.operator)
 
 

@@ -1,10 +1,12 @@
 """The recipe of the authentication service."""
 
 import asyncio
+import sys
 from collections.abc import Mapping
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, closing
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -12,23 +14,24 @@ from keystead.bootstrap import configured, identity_usage, several
 from keystead.bootstrap.archived import offered
 from keystead.bootstrap.identity_trail import archived_trail, opened_trail
 from keystead.bootstrap.issuer_keys import follow_issuers
+from keystead.bootstrap.loop_thread import run_on_own_thread
 from keystead.bootstrap.serving import Log, run, until_stopped
 from keystead.bootstrap.watched import watched
 from keystead.core import metrics
 from keystead.core.audit.identity_events import act_of_host
-from keystead.core.identities.last_used import LastUseTracker
-from keystead.core.ports import Network
 from keystead.core.protocols.monitoring import Report
 from keystead.core.request_ids import RequestIds
 from keystead.host import cores, other_hosts, role_configuration, roles, system
 from keystead.identifiers import Region
 from keystead.persistence.domain_directory import DomainDirectory, follow
+from keystead.persistence.sealed_file import sealed_file
+from keystead.persistence.shared_register import CREDENTIALS
 from keystead.primitives.process import harden_process, hide_memory
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication import joining
 from keystead.services.authentication.authenticator import Authenticator
 from keystead.services.authentication.changes import changing
-from keystead.services.authentication.credentials import SealedCredentials
+from keystead.services.authentication.credentials import SealedCredentials, SnapshotCache
 from keystead.services.authentication.handover import RegisterHandover
 from keystead.services.authentication.identity_requests import IdentityRequests
 from keystead.services.authentication.server import FrontEndConnection, SessionVouching
@@ -38,6 +41,9 @@ from keystead.services.authentication.trail import IdentityTrail, Witness
 from keystead.transport import connected_modules, session_keeper, unix
 from keystead.transport.register_key_client import RegisterClient
 
+_THREAD_SWITCH_SECONDS: Final = 0.0001
+"""How long the thread that signs proofs waits for the interpreter lock while a worker has it; by default 5 ms."""
+
 
 def serve(config: Path) -> int:
     """Run the authentication service until a signal stops it; raises OperatorError."""
@@ -46,11 +52,13 @@ def serve(config: Path) -> int:
     count = cores.authentication_services(cores.chosen(configuration.cores))
     number = several.processes(count, "authentication", configuration.listen, configuration.monitoring)
     harden_process(strict=False)
+    sys.setswitchinterval(_THREAD_SWITCH_SECONDS)
     if number > 1:  # the first one alone obtains, changes and shares the register, which all of them read
         joining.wait_for_register(system.HostDisk(Path(configuration.directory)))
     identity = configured.operator_identity(configuration.operator_key)
     domains = configured.pinned_domains(configuration.regions)
-    with opened_trail(Path(configuration.directory), identity.key) as trail:
+    documents = Path(configuration.regions[0].domain_directory)
+    with opened_trail(Path(configuration.directory), identity.key, documents) as trail:
         run(_serve(config, configuration, identity, domains, trail, number))
     return 0
 
@@ -79,13 +87,14 @@ async def _serve(
         for region in configuration.regions
     }
     first = domains[Region(configuration.regions[0].region)]
-    others = _other_services(config, network, identity, first)
     disk = system.HostDisk(Path(configuration.directory))
     if configuration.register:
-        await joining.obtain_register(disk, others, first, partial(log.rarely, "warning"))
-    credentials = SealedCredentials(disk, randomness)
-    last_uses = LastUseTracker()
+        with closing(_other_services(config, identity, first)) as others:
+            await joining.obtain_register(disk, others, first, partial(log.rarely, "warning"))
+    cache, file = SnapshotCache(), Path(configuration.directory, sealed_file(CREDENTIALS))
+    credentials = SealedCredentials(disk, randomness, cache, partial(_read_file_stamp, file))
     authenticator = Authenticator(credentials, frozenset(domains), randomness)
+    last_uses = authenticator.last_uses
     vouching = SessionVouching(sessions)
     storage = StorageAuthorizer(
         credentials,
@@ -99,7 +108,7 @@ async def _serve(
 
     def change(witness: Witness) -> AbstractContextManager[SealedCredentials]:
         own = system.HostDisk(Path(configuration.directory))
-        return changing(own, SystemRandomness(), configuration.register, witness)
+        return changing(own, SystemRandomness(), configuration.register, witness, cache)
 
     identity_requests = IdentityRequests(
         credentials,
@@ -123,7 +132,7 @@ async def _serve(
 
     directory, documents = Path(configuration.directory), Path(configuration.regions[0].domain_directory)
     archived = archived_trail(directory, identity.key, documents)
-    sharing = RegisterSharing(credentials, disk, log.reporter("register_not_shared"))
+    sharing = RegisterSharing(credentials, disk, log.reporter("register_not_shared"), _witness(trail).record_merge)
 
     async def monitoring_report() -> Report:
         without = [region for region, session in sessions.items() if session.current_session is None]
@@ -150,8 +159,12 @@ async def _serve(
                 tasks.create_task(follow(domain, log.reporter("domain_directory_not_followed")))
                 for domain in domains.values()
             ),
-            tasks.create_task(stored_uses.run(configuration.register)),
-            tasks.create_task(configured.follow_register(credentials, log.reporter("register_not_followed"))),
+            tasks.create_task(run_on_own_thread(partial(stored_uses.run, configuration.register))),
+            tasks.create_task(
+                configured.follow_register(
+                    partial(asyncio.to_thread, credentials.refresh), log.reporter("register_not_followed")
+                )
+            ),
             tasks.create_task(
                 follow_issuers(
                     network,
@@ -185,7 +198,8 @@ async def _serve(
             )
             running.append(tasks.create_task(following))
             if configuration.register:
-                running.append(tasks.create_task(sharing.run(configuration.register, others)))
+                share = partial(sharing.run, configuration.register, _other_services(config, identity, first))
+                running.append(tasks.create_task(run_on_own_thread(share)))
         listener = await network.listen(unix.numbered(configuration.listen, number), accept)
         async with (
             offered(
@@ -214,7 +228,7 @@ async def _serve(
 
 
 def _other_services(
-    config: Path, network: Network, identity: session_keeper.OperatorIdentity, domain: DomainDirectory
+    config: Path, identity: session_keeper.OperatorIdentity, domain: DomainDirectory
 ) -> joining.RegisterClients:
     """Return the clients of the authentication services on other hosts, which the configuration may change."""
 
@@ -222,9 +236,18 @@ def _other_services(
         return other_hosts.load_role(config, role_configuration.AuthenticationConfiguration).others
 
     def client(address: str) -> RegisterClient:
-        return RegisterClient(network, address, identity, lambda: domain.state, SystemRandomness())
+        return RegisterClient(unix.UnixNetwork(), address, identity, lambda: domain.state, SystemRandomness())
 
     return joining.RegisterClients(addresses, client)
+
+
+def _read_file_stamp(file: Path) -> object:
+    """Return a value that changes whenever the file is replaced."""
+    try:
+        status = file.stat()
+    except OSError:
+        return None
+    return status.st_ino, status.st_mtime_ns, status.st_size
 
 
 def _witness(trail: IdentityTrail) -> Witness:

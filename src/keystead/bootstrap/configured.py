@@ -133,12 +133,12 @@ class Reloadable(Protocol):
         """Read the files again, and return whether they changed; raises an error if they cannot be used."""
 
 
-async def follow_register(credentials: Reloadable, report: Callable[[str], object]) -> None:
+async def follow_register(refresh: Callable[[], Awaitable[object]], report: Callable[[str], object]) -> None:
     """Reload the register when it changes, until cancelled; report each new problem once."""
 
     async def look() -> str:
         try:
-            credentials.refresh()
+            await refresh()
         except (FormatError, SealError, OSError) as error:
             return str(error)
         return ""

@@ -20,12 +20,17 @@ def trail_folder(operator: OperatorId) -> str:
 
 
 @contextmanager
-def opened_trail(directory: Path, key: OperatorKey) -> Iterator[IdentityTrail]:
-    """Return the trail in the directory of the service, whose operator key this is. Another key begins another one."""
+def opened_trail(directory: Path, key: OperatorKey, documents: Path) -> Iterator[IdentityTrail]:
+    """Return the trail in the directory of the service, whose operator key this is. Another key begins another one.
+
+    ``documents`` is the folder of the domain, which has the format level.
+    """
     folder = directory / trail_folder(operator_id(key.public))
     log = HostLog(folder)
     try:
-        yield IdentityTrail(lambda: HostDisk(folder), log, key, HostClock())
+        yield IdentityTrail(
+            lambda: HostDisk(folder), log, key, HostClock(), lambda: format_level(HostDisk(documents, public=True))
+        )
     finally:
         log.leave()
 

@@ -11,12 +11,15 @@ from typing import Final, NamedTuple
 
 from keystead.core.ports import Disk, Randomness
 from keystead.errors import FormatError, SealError, UnknownSealingKey
+from keystead.primitives.digest import sha256
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import NONCE, derive, seal, unseal
 from keystead.primitives.secret import Secret
 
 KEY_SIZE: Final = 32
 KEY_ID: Final = 8
+MAX_GENERATION: Final = 2**62
+"""For files of other hosts. The database stores generations in 63 bits, and later changes need room."""
 _LOCAL: Final = b"\x01"
 _SHARED: Final = b"\x02"
 _KEYED: Final = b"\x03"
@@ -66,6 +69,8 @@ class SealedFile:
         """The key that was used last, with the id in the header."""
         self.publish: Callable[[bytes, int], None] = lambda _sealed, _generation: None
         """Called with each new file, and its generation or 0, before it is stored. If it raises, nothing changes."""
+        self.validate: Callable[[bytes], object] = lambda _content: None
+        """Called with the content of each file from another host. If it raises, nothing changes."""
         if self.sealed is None and not any(map(disk.read, key_files(name))):
             with Secret.random(KEY_SIZE, randomness) as key:
                 disk.write(key_file(name), bytes(key.view))
@@ -146,11 +151,11 @@ class SealedFile:
         self._store(self._seal(content, key, _KEYED + key_id(key) + _number(generation)))
         self.forget_former_key()
 
-    def seal(self, content: bytes, generation: int) -> bytes:
-        """Return the sealed file of a generation; 0 if it has none."""
+    def seal(self, content: bytes, generation: int, new_key: Secret | None = None) -> bytes:
+        """Return the sealed file of a generation, 0 if it has none, under the present key or a new one."""
         before = self.sealed
-        key = self.key_of(before)
-        if self.is_keyed(before):
+        key = new_key or self.key_of(before)
+        if new_key is not None or self.is_keyed(before):
             return self._seal(content, key, _KEYED + key_id(key) + _number(generation))
         return self._seal(content, key, _SHARED + _number(generation) if generation else _LOCAL)
 
@@ -159,10 +164,12 @@ class SealedFile:
 
         It counts as changed. Raises SealError, FormatError, and changes nothing, unless it opens.
         """
-        if key is None:
-            self.opened(sealed)
-        else:
-            opened(sealed, key, self._label)
+        self.validate(opened(sealed, key or self.key_of(sealed), self._label))
+        if self.generation_of(sealed) >= MAX_GENERATION:
+            raise FormatError(f"the generation {self.generation_of(sealed)} leaves no room for later changes")
+        if key is not None:
+            if not names_key(sealed):
+                raise SealError("a file that does not name its key could not be opened again under another one")
             self._disk.write(self._spare(), bytes(key.view))
         self._disk.write(sealed_file(self._name), sealed)
         self.forget_former_key()
@@ -202,9 +209,10 @@ class SealedFile:
     def key_of(self, sealed: bytes | None) -> Secret:
         """Return the key of a sealed file; raises UnknownSealingKey, SealError, FormatError."""
         wanted = b"" if sealed is None or not self.is_keyed(sealed) else _header_of(sealed)[1 : 1 + KEY_ID]
-        if self._known is None or self._known[0] != wanted:
-            self._known = wanted, self._find_key(wanted)
-        return self._known[1]
+        known = self._known  # read once, because another thread may replace it
+        if known is None or known[0] != wanted:
+            known = self._known = wanted, self._find_key(wanted)
+        return known[1]
 
     def _find_key(self, wanted: bytes) -> Secret:
         """Return the key with this id, or the first one without an id."""
@@ -228,9 +236,22 @@ class SealedFile:
         return Secret.from_buffer(bytearray(content))
 
 
+def names_key(sealed: bytes) -> bool:
+    """Whether a sealed file has format 3, whose header has the id of its key."""
+    return sealed[:1] == _KEYED
+
+
+def compute_fingerprint(sealed: bytes) -> bytes:
+    """Return 32 bytes that tell sealed files apart, in constant time: the nonce of each file is random."""
+    return sha256(sealed[: _HEADERS[_KEYED] + NONCE])
+
+
 def opened(sealed: bytes, key: Secret, label: Label) -> bytes:
     """Return the content of a sealed file; raises SealError, FormatError if it was not made with this key."""
     header = _header_of(sealed)
+    # Another host gives file and key. With a wrong size or id, this one would not find the key again after a restart.
+    if len(key.view) != KEY_SIZE or (names_key(sealed) and header[1 : 1 + KEY_ID] != key_id(key)):
+        raise SealError("the file does not name this key")
     nonce, ciphertext = sealed[len(header) : len(header) + NONCE], sealed[len(header) + NONCE :]
     return unseal(key.view, label, nonce, ciphertext, header)
 

@@ -32,9 +32,19 @@ class SharedRegister:
     """One register. Its content is opaque to the database."""
 
     def __init__(
-        self, database: Database, name: str, file: SealedFile, went_back: Callable[[], None] = lambda: None
+        self,
+        database: Database,
+        name: str,
+        file: SealedFile,
+        went_back: Callable[[], None] = lambda: None,
+        reconcile: Callable[[bytes], None] = lambda _stored: None,
     ) -> None:
-        """``went_back`` is called whenever the database has an older register than this host."""
+        """``went_back`` is called whenever the database has an older register than this host.
+
+        ``reconcile`` first gets any other register of the same or a higher generation. It may replace the file with
+        that one, or with a merged one of a still higher generation.
+        """
+        self._reconcile = reconcile
         self._database = database
         self._name = name
         self._file = file
@@ -49,6 +59,9 @@ class SharedRegister:
         """
         stored = await newest(self._database, self._name)
         own = self._file.sealed
+        if stored is not None and stored != own and self._file.generation_of(stored) >= self._file.generation_of(own):
+            self._reconcile(stored)
+            own = self._file.sealed
         stored_generation, own_generation = self._file.generation_of(stored), self._file.generation_of(own)
         if stored is not None and stored_generation > own_generation:
             self._file.put(stored)

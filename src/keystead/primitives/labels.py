@@ -49,6 +49,7 @@ class Label(bytes, Enum):
     KEY_STORE_REQUEST = b"keystead/v1/key-store-order"
     KEY_STORE_RESPONSE = b"keystead/v1/key-store-answer"
     KEY_TOKEN = b"keystead/v1/key-token"
+    MERGED_KEY = b"keystead/v1/merged-key"
     MODULE_FINGERPRINT = b"keystead/v1/module-fingerprint"
     MODULE_ID = b"keystead/v1/module-id"
     NEWEST_REGISTER = b"keystead/v1/newest-register"

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 from typing import NamedTuple
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from keystead.core.domain.state import DomainState
 from keystead.core.ports import Network, Randomness
@@ -18,7 +18,7 @@ from keystead.transport.session_keeper import OperatorIdentity
 
 
 class NewerRegister(NamedTuple):
-    """A register that is newer than that of this host."""
+    """A register that is newer than that of this host, or at least another one."""
 
     sealed: bytes
     key: Secret | None
@@ -46,8 +46,8 @@ class RegisterClient:
         self._connection: Dialogue | None = None
         self._challenge = b""
 
-    async def ask(self, generation: int, known: bytes) -> NewerRegister | None:
-        """Return the register of the other host if it is newer than this ``generation``.
+    async def ask(self, generation: int, known: bytes, fingerprint: bytes | None = None) -> NewerRegister | None:
+        """Return the register of the other host if it is newer than this ``generation``, or has another fingerprint.
 
         ``known`` is the id of the key that this host has. Raises PeerUnavailable if the service does not answer: it may
         be of version 0.2, or not know this one yet. Raises Refusal for a false answer.
@@ -56,9 +56,8 @@ class RegisterClient:
         try:
             async with asyncio.timeout(DEADLINE):
                 connection = self._connection or await self._connect()
-                answer = self._verified(
-                    await connection.ask(self._request(nonce, generation, known), authentication.NewestRegister), nonce
-                )
+                request = self._request(nonce, generation, known, fingerprint)
+                answer = self._verified(await connection.ask(request, authentication.NewestRegister), nonce)
         except TimeoutError:
             self.close()
             raise PeerUnavailable("the authentication service does not answer") from None
@@ -78,7 +77,9 @@ class RegisterClient:
         self._challenge = await self._connection.connect(self._network, self._address)
         return self._connection
 
-    def _request(self, nonce: bytes, generation: int, known: bytes) -> authentication.NewestRegisterRequest:
+    def _request(
+        self, nonce: bytes, generation: int, known: bytes, fingerprint: bytes | None
+    ) -> authentication.NewestRegisterRequest:
         request = authentication.NewestRegisterRequest(
             operator=self._identity.operator,
             nonce=nonce,
@@ -86,6 +87,8 @@ class RegisterClient:
             generation=generation,
             key_id=known,
         )
+        if fingerprint is not None:
+            request = authentication.DifferingRegisterRequest(**asdict(request), fingerprint=fingerprint)
         signature = self._identity.key.sign_ed25519(Label.NEWEST_REGISTER_REQUEST, request.signed(self._challenge))
         return replace(request, signature=signature)
 

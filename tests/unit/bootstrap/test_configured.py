@@ -63,13 +63,13 @@ def test_a_register_is_looked_at_again_and_trouble_is_complained_of_once() -> No
     outcomes = iter([None, SealError("altered"), SealError("altered"), None, OSError("no disk"), *[None] * 5])
     complaints: list[str] = []
 
-    def refresh() -> None:
+    async def refresh() -> None:
         outcome = next(outcomes)
         if outcome is not None:
             raise outcome
 
     async def story() -> None:
-        following = asyncio.create_task(follow_register(SimpleNamespace(refresh=refresh), complaints.append))
+        following = asyncio.create_task(follow_register(refresh, complaints.append))
         await asyncio.sleep(8 * LOOK_AT_REGISTER)
         following.cancel()
 

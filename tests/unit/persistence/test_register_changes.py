@@ -13,11 +13,12 @@ import pytest
 from keystead.bootstrap.identity_trail import opened_trail
 from keystead.bootstrap.serving import CHOICE, PERMISSION
 from keystead.core.failpoints import Side, Step
-from keystead.core.identities.register import Identity, put_identity
+from keystead.core.identities.register import Identity, put_identity, remove_identity
 from keystead.core.identities.sealing_keys import Purpose
 from keystead.errors import ConflictError, UnknownSealingKey
 from keystead.host.system import HostDisk
 from keystead.identifiers import AccountId
+from keystead.persistence.domain_directory import FORMAT_LEVEL
 from keystead.persistence.engine import opened
 from keystead.persistence.sealed_file import key_files
 from keystead.persistence.shared_register import CREDENTIALS, newest
@@ -83,7 +84,7 @@ def test_a_register_whose_key_is_lost_can_be_replaced(repository, hosts):
     with pytest.raises(UnknownSealingKey):
         names(left, repository)
     with (
-        opened_trail(left, KEY) as trail,
+        opened_trail(left, KEY, left) as trail,
         reinstating(HostDisk(left), SystemRandomness(), repository, Witness(trail, ACT)) as (credentials, known),
     ):
         credentials.reinstate(credentials.stored, known, START)
@@ -138,3 +139,33 @@ async def shared_by(repository):
     """Return the register in the database."""
     async with opened(repository) as database:
         return await newest(database, CREDENTIALS)
+
+
+def test_a_command_merges_a_fork_before_it_changes_anything(repository, hosts):
+    """At format level 4. The trail has the merge."""
+    first, second = hosts
+    for host in hosts:
+        HostDisk(host).write(FORMAT_LEVEL, b"4")
+    with change(first, repository) as credentials:
+        put(credentials, "ada")
+    assert names(second, repository) == ["ada"]
+    with change(first, repository) as credentials:
+        credentials.replace(remove_identity(credentials.register, "user/ada"))
+    asyncio.run(lose_register(repository))
+    for name in ("ben", "cyd"):
+        with change(second, repository) as credentials:
+            put(credentials, name)
+    assert names(first, repository) == names(second, repository) == ["ben", "cyd"]
+    assert written_in(first)[1][-1].standing.action == "keystead:merge-register"
+
+
+def test_the_store_has_no_history_before_level_4(repository, hosts):
+    HostDisk(hosts[0]).write(FORMAT_LEVEL, b"3")
+    with change(hosts[0], repository) as credentials:
+        put(credentials, "ada")
+        assert credentials.stored.history is None
+
+
+async def lose_register(repository):
+    async with opened(repository) as database:
+        await database.write(lambda transaction: transaction.execute("DELETE FROM registers"))

@@ -51,7 +51,7 @@ def merge_last_uses(first: LastUses, second: LastUses, existing: Container[str])
 
 
 class LastUseTracker:
-    """The last uses that one process knows. One thread changes it; others may read ``uses``."""
+    """The last uses that one process knows. One thread records them; others may change single entries of ``uses``."""
 
     def __init__(self) -> None:
         """Start without any."""

@@ -111,7 +111,8 @@ class Identity(msgspec.Struct, frozen=True, array_like=True):
     @property
     def name(self) -> tuple[str, str, str]:
         """Account, kind and name without path. Unique, because session ARNs of roles have no path."""
-        return self.account, self.kind, self.arn.rpartition("/")[2]
+        _, _, _, _, account, resource = self.arn.split(":", 5)
+        return account, resource.partition("/")[0], self.arn.rpartition("/")[2]
 
 
 Register: TypeAlias = tuple[Identity, ...]
@@ -252,11 +253,11 @@ class PrincipalNames:
         """Prefixes for sessions and federated users, which are not registered themselves."""
         for identity in register:
             account, kind, name = identity.name
-            visitor = f"{_STS}{account}:federated-user/"
-            self._names[account], self._prefixes[visitor] = (account, account), (visitor, visitor)
+            if account not in self._names:
+                visitor = f"{_STS}{account}:federated-user/"
+                self._names[account], self._prefixes[visitor] = (account, account), (visitor, visitor)
             if kind != "root":
-                both = (identity.arn, identity.unique_id)
-                self._names |= dict.fromkeys(both, both)
+                self._names[identity.arn] = self._names[identity.unique_id] = (identity.arn, identity.unique_id)
             if kind == "role":
                 both = (f"{_STS}{account}:assumed-role/{name}/", f"{identity.unique_id}:")
                 self._prefixes |= dict.fromkeys(both, both)

@@ -4,13 +4,15 @@ Hosts hand each other the register in one message. One that is too long for that
 change, also that an access key was revoked.
 """
 
+from collections.abc import Iterable
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from keystead.core.identities.sealing_keys import StoredRegister
 from keystead.errors import ServiceError
-from keystead.identifiers import AccountId
+from keystead.identifiers import PARTITION, AccountId
 
 OF_ACCOUNT: Final = 4 * 1024 * 1024
 """Bytes of all users, roles and managed policies of one account."""
@@ -32,11 +34,17 @@ def require_room(before: StoredRegister, after: StoredRegister, account: Account
             f"All users, roles and policies of the account would have {size} bytes together. "
             f"Cannot exceed quota for SizePerAccount: {OF_ACCOUNT}",
         )
-    if len(msgspec.msgpack.encode(after)) > OF_ALL:
+    others = replace(after, identities=(), policies=())
+    if _count_bytes((*after.identities, *after.policies, others)) > OF_ALL:
         raise ServiceError("LimitExceeded", "The register of identities is full. Tell the operators of the service.")
 
 
 def _size_of(stored: StoredRegister, account: AccountId) -> int:
-    identities = [one for one in stored.identities if one.account == account]
-    policies = [one for one in stored.policies if one.account == account]
-    return len(msgspec.msgpack.encode((identities, policies)))
+    prefix = f"arn:{PARTITION}:iam::{account}:"
+    identities = [identity for identity in stored.identities if identity.arn.startswith(prefix)]
+    return _count_bytes(identities) + _count_bytes(policy for policy in stored.policies if policy.account == account)
+
+
+def _count_bytes(entries: Iterable[msgspec.Struct]) -> int:
+    # One by one: a single long call would keep the interpreter lock from the thread that signs proofs.
+    return sum([len(msgspec.msgpack.encode(entry)) for entry in entries])

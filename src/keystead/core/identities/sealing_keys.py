@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.encoding import Bytes32, Milliseconds, OperatorIdField, StrictCodec
+from keystead.core.identities.history import History
 from keystead.core.identities.issuers import Issuers
 from keystead.core.identities.managed_policies import ManagedPolicy
 from keystead.core.identities.register import Register
@@ -100,6 +101,8 @@ class StoredRegister(msgspec.Struct, frozen=True, array_like=True):
     """Sessions that operators ended."""
     issuers: Issuers = ()
     """OpenID Connect issuers whose tokens lead to roles."""
+    history: History | None = None
+    """This version and its predecessors; None before format level 4."""
 
 
 def with_trail_end(stored: StoredRegister, operator: OperatorId, end: TrailEnd | None) -> StoredRegister:

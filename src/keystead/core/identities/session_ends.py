@@ -62,15 +62,6 @@ def _collect_valid_ids(register: Register) -> set[str]:
     return active_keys | {identity.unique_id for identity in register}
 
 
-def was_ended(session: StsSession, ended: Ended) -> bool:
-    """Whether an operator has ended a session by name.
-
-    The first login counts. Otherwise a chain could take the same role again, and escape.
-    """
-    past = session.past
-    return any(one.name in past and session.began < one.before for one in ended)
-
-
 class SessionEnds:
     """Tells which sessions have ended, as one version of the register says."""
 
@@ -81,7 +72,7 @@ class SessionEnds:
         self._issuers = frozenset(issuers)
         self._unique_ids = frozenset([identity.unique_id for identity in register])
         self._access_keys = frozenset(access_keys)
-        self._ended = ended
+        self._ended = {entry.name: entry.before for entry in ended}
 
     def has_ended(self, session: StsSession) -> bool:
         """Whether a session is void, though it has not expired."""
@@ -92,4 +83,11 @@ class SessionEnds:
         issuer, is_of_token, _ = session.origin.partition("|")
         if is_of_token and issuer not in self._issuers:
             return True
-        return was_ended(session, self._ended)
+        return self.was_ended(session)
+
+    def was_ended(self, session: StsSession) -> bool:
+        """Whether an operator has ended a session by name.
+
+        The first login counts. Otherwise a chain could take the same role again, and escape.
+        """
+        return any(session.began < self._ended.get(name, 0) for name in session.past)

@@ -4,6 +4,7 @@ It seals the record, and the storage service keeps it in the object store. So ne
 can change whose bucket it is, its policy or its key. They can hide a change by showing an older record.
 """
 
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 import msgspec
@@ -85,11 +86,14 @@ def seal_bucket(bucket: Bucket, keys: SealingKeys, randomness: Randomness, befor
 
 def open_bucket(sealed: bytes, name: str, keys: SealingKeys) -> Bucket:
     """Return the record of the bucket with this name; raises SealError or FormatError for anything else."""
-    secrets = {key.generation: key.secret for key in keys}
     for generation, form in _read_forms(sealed):
-        if generation in secrets:
-            bound = _bound(generation, name)
-            return _codec.decode(unseal(secrets[generation], Label.BUCKET, form[:NONCE], form[NONCE:], bound))
+        # After a merge of the identity store, two keys can have one generation.
+        secrets = [key.secret for key in keys if key.generation == generation]
+        for secret in secrets:
+            with suppress(SealError):
+                return _codec.decode(unseal(secret, Label.BUCKET, form[:NONCE], form[NONCE:], _bound(generation, name)))
+        if secrets:  # an older form must not stand in for one that was damaged
+            raise SealError("the record of a bucket does not open")
     raise SealError("the record of a bucket is sealed under a key that is not in use")
 
 

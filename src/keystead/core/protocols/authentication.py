@@ -205,6 +205,17 @@ class NewestRegisterRequest(msgspec.Struct, frozen=True, array_like=True, tag=8,
         return b"".join((challenge, self.nonce, self.recipient, self.generation.to_bytes(8, "big"), self.key_id))
 
 
+class DifferingRegisterRequest(NewestRegisterRequest, frozen=True, array_like=True, tag=16, kw_only=True):
+    """The same from format level 4 on, for any other register: a fork can have a lower or equal generation."""
+
+    fingerprint: Bytes32
+    """Of the register that the service has."""
+
+    def signed(self, challenge: bytes) -> bytes:
+        """Return what the signature covers, given the challenge of the connection."""
+        return super().signed(challenge) + self.fingerprint
+
+
 class NewestRegister(msgspec.Struct, frozen=True, array_like=True, tag=9):
     """The newest register that a service has."""
 
@@ -292,6 +303,7 @@ ToService = (
     | RegisterKeyRequest
     | StorageBatch
     | NewestRegisterRequest
+    | DifferingRegisterRequest
     | RenewRecords
     | KeyStoreKeysRequest
     | IdentityRequest

@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from keystead.core.identities.last_used import LastUseTracker
 from keystead.core.ports import Randomness
 from keystead.core.protocols.authentication import Authenticated, AuthenticationRequest, Denied
 from keystead.core.protocols.aws_json.model import WITH_DEFAULT_KEY, action_of
@@ -27,7 +28,8 @@ from keystead.core.request_ids import RequestIds
 from keystead.errors import ServiceError
 from keystead.identifiers import OperatorId, Region
 from keystead.primitives.digest import Mac
-from keystead.services.authentication.credentials import AccessKeyHolder, Credential, CredentialReader
+from keystead.services.authentication.credentials import CredentialReader
+from keystead.services.authentication.snapshot import AccessKeyHolder, Credential
 
 _MAX_CACHED_SCOPES: Final = 16
 """Limit for the signing keys that a credential keeps. A client needs only its id to name any scope."""
@@ -128,9 +130,10 @@ class Authenticator:
 
     def __init__(self, credentials: CredentialReader, regions: frozenset[Region], randomness: Randomness) -> None:
         """Accept signatures for these regions."""
-        self._credentials = credentials
+        self.credentials: Final = credentials
         self._templates = RequestTemplates(frozenset(regions))
         self.signing_keys = SigningKeys(credentials)
+        self.last_uses: Final = LastUseTracker()
         self._request_ids = RequestIds(randomness)
         self.verdicts: Counter[str] = Counter()
         """Verdicts since the start: ``AUTHENTIC``, or the code of the error."""
@@ -147,11 +150,13 @@ class Authenticator:
             credential = self.signing_keys.signer(claim, now)
             standing = _standing(credential.holder, _signed_context(claim, credential, request, audience, now))
             if request.named:
-                existing = self._credentials.existing(request.named)
+                existing = self.credentials.existing(request.named)
                 standing = encoded(replace(standing_of(standing), existing=existing))
         except ServiceError as error:
             return Denied(error.code, error.message)
-        region = request.elsewhere or claim.template.authorization.region
+        signed_for = claim.template.authorization
+        self.last_uses.record(credential.access_key_id, credential.session, signed_for.service, signed_for.region, now)
+        region = request.elsewhere or signed_for.region
         voucher = vouchers.get(region)
         if voucher is None:
             return UNAVAILABLE

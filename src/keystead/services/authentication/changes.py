@@ -9,20 +9,20 @@ from typing import Final
 from keystead.core.ports import LockedDisk, Randomness
 from keystead.errors import ConflictError
 from keystead.persistence.engine import opened
-from keystead.persistence.sealed_file import SealedFile
+from keystead.persistence.sealed_file import MAX_GENERATION, SealedFile
 from keystead.persistence.shared_register import CREDENTIALS, SharedRegister, newest
-from keystead.services.authentication.credentials import SealedCredentials
+from keystead.services.authentication.credentials import SealedCredentials, SnapshotCache
+from keystead.services.authentication.reconciling import StoreReconciler
 from keystead.services.authentication.trail import Witness
-
-_ROOM: Final = 2**62
-"""The database stores generations in 63 bits. Whoever writes to it could claim the last one."""
 
 _OVERTAKEN: Final = "ConcurrentModification"
 """The error code in the trail for a change that came too late."""
 
 
 @contextmanager
-def changing(disk: LockedDisk, randomness: Randomness, database: str, witness: Witness) -> Iterator[SealedCredentials]:
+def changing(
+    disk: LockedDisk, randomness: Randomness, database: str, witness: Witness, cache: SnapshotCache | None = None
+) -> Iterator[SealedCredentials]:
     """Return the newest credentials, which nobody else changes within the block.
 
     Each change is in the audit trail first. If hosts share a ``database``, whose URL this is, it is there before it is
@@ -31,9 +31,9 @@ def changing(disk: LockedDisk, randomness: Randomness, database: str, witness: W
     """
     disk.hold(patient=True)
     try:
-        credentials = SealedCredentials(disk, randomness)
+        credentials = SealedCredentials(disk, randomness, cache)
         if database:
-            asyncio.run(_synchronize(database, credentials.file))
+            asyncio.run(_synchronize(database, StoreReconciler(credentials, witness.record_merge)))
             credentials.refresh()
         _announce(credentials, witness, partial(_publish, database, credentials.file) if database else _nowhere)
         credentials.file.forget_former_key()
@@ -75,7 +75,7 @@ def _announce(credentials: SealedCredentials, witness: Witness, publish: Callabl
             witness.withdraw(_OVERTAKEN)
             raise
 
-    credentials.complete(witness.with_end)
+    credentials.complete(lambda stored: witness.complete(credentials.stored, stored))
     credentials.file.publish = announced
 
 
@@ -87,12 +87,12 @@ async def _known_generation(url: str, file: SealedFile) -> int:
     """Return the generation that the database claims to have; 0 for one that leaves no room for others."""
     async with opened(url) as database:
         claimed = file.generation_of(await newest(database, CREDENTIALS))
-    return claimed if claimed < _ROOM else 0
+    return claimed if claimed < MAX_GENERATION // 2 else 0
 
 
-async def _synchronize(url: str, file: SealedFile) -> None:
+async def _synchronize(url: str, reconciler: StoreReconciler) -> None:
     async with opened(url) as database:
-        await SharedRegister(database, CREDENTIALS, file).synchronize(adopt=True)
+        await reconciler.connect(database).synchronize()
 
 
 def _publish(url: str, file: SealedFile, sealed: bytes, generation: int, *, force: bool = False) -> None:

@@ -1,78 +1,41 @@
 """Credentials: access keys and principals, in a register that is sealed under this service's own key."""
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+import asyncio
+import threading
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
-import msgspec
 from msgspec.structs import replace
 
-from keystead.core.identities.managed_policies import effective
-from keystead.core.identities.register import (
-    AccessKey,
-    Identity,
-    PrincipalNames,
-    Register,
-    add_access_key,
-    put_identity,
-)
+from keystead.core.identities.register import AccessKey, Identity, Register, add_access_key, put_identity
 from keystead.core.identities.sealing_keys import Holders, Purpose, StoredRegister, needs_new_session_key
-from keystead.core.identities.session import StsSession, attached_claims, is_usable, request_context, session_principal
-from keystead.core.identities.session_ends import SessionEnds, end_revived_sessions, with_ended
+from keystead.core.identities.session import StsSession
+from keystead.core.identities.session_ends import end_revived_sessions, with_ended
+from keystead.core.identities.store_index import StoreIndex
 from keystead.core.ports import Disk, Randomness
-from keystead.core.protocols.proof import AttachedClaims
 from keystead.errors import FormatError, SealError
-from keystead.identifiers import AccountId, PrincipalArn, root_arn
+from keystead.identifiers import AccountId, root_arn
 from keystead.persistence.sealed_file import SealedFile
-from keystead.primitives.digest import Mac
 from keystead.primitives.secret import Secret
 from keystead.services.authentication.new_access_key import new_access_key, new_id
 from keystead.services.authentication.sealed_register import SealedRegister
-from keystead.services.authentication.session_tokens import open_session, seal_session
+from keystead.services.authentication.session_tokens import seal_session
+from keystead.services.authentication.snapshot import Credential, CredentialSnapshot
+from keystead.services.authentication.store_codec import StoreDecoder
 
-K = TypeVar("K", bound=AccessKey)
-_SESSIONS: Final = 4_096
-"""Limit for opened sessions in the cache."""
 MAX_EXTRA_READS: Final = 32
 """Limit for reading the file because of unknown credentials, between two ``refresh``: made-up ones must stay cheap."""
 
 
-class AccessKeyHolder(msgspec.Struct, frozen=True, eq=False):
-    """The holder of an access key, as proofs describe it. Compared by identity, which is fast."""
-
-    principal: PrincipalArn
-    account: AccountId
-    attached: AttachedClaims | None
-    context: Mapping[str, str]
-    """Policy condition keys that depend on the credential."""
-    account_policies: tuple[str, ...]
-    default_key: str = ""
-    """Its own default key, or else that of its account."""
-
-
-class Credential(msgspec.Struct, frozen=True, kw_only=True):
-    """An access key and its holder. ``repr`` does not show the secret."""
-
-    access_key_id: str
-    secret: Secret
-    """The secret access key, ASCII; empty for an asymmetric access key."""
-    holder: AccessKeyHolder
-    public: bytes = b""
-    """The public key of an asymmetric access key; else empty."""
-    second_factor: int | None = None
-    """Time of multi-factor authentication, in milliseconds since the epoch; None without it."""
-    begins: int = 0
-    """Milliseconds since the epoch; 0 for long-term credentials."""
-    expires: int | None = None
-    """Milliseconds since the epoch; None for long-term credentials."""
-    session: StsSession | None = None
-    """The session, without its secret; None for long-term credentials."""
-    signing_keys: dict[bytes, Mac] = {}
-    """Cache of the keys that are derived from ``secret``, by credential scope."""
-
-
 class CredentialReader(Protocol):
     """Looks up credentials."""
+
+    has_missed_change: bool
+    """Set when a lookup fails while the file is newer than the version in use. Its reader resets it."""
+
+    async def catch_up(self) -> None:
+        """Return when the newest file is in use."""
 
     def find(self, access_key_id: str, session_token: bytes | None) -> Credential | None:
         """Return the credential; None if the access key is unknown or does not belong to the session."""
@@ -84,54 +47,92 @@ class CredentialReader(Protocol):
         """Return the policies that limit all principals of an account, as JSON."""
 
 
-class SealedCredentials(CredentialReader):
-    """Credentials in the sealed register, and those of sessions."""
+class SnapshotCache:
+    """The versions of the store that a process opened last, so that it decodes and indexes each one once."""
 
-    def __init__(self, disk: Disk, randomness: Randomness) -> None:
+    def __init__(self) -> None:
+        """Start empty."""
+        self.decoder: Final = StoreDecoder()
+        self._recent: tuple[CredentialSnapshot, ...] = ()
+
+    def find(self, sealed: bytes) -> CredentialSnapshot | None:
+        """Return the snapshot of exactly this file, if it is cached."""
+        return next((snapshot for snapshot in self._recent if snapshot.sealed == sealed), None)
+
+    def add(self, sealed: bytes, stored: StoredRegister) -> CredentialSnapshot:
+        """Return a new snapshot, and cache it beside the one before, because a change needs both."""
+        snapshot = CredentialSnapshot(sealed, stored, self._recent[0].index if self._recent else None)
+        self._recent = (snapshot, *self._recent[:1])
+        return snapshot
+
+
+class SealedCredentials(CredentialReader):
+    """Credentials in the sealed register, and those of sessions. Any thread may look them up and refresh them."""
+
+    def __init__(
+        self,
+        disk: Disk,
+        randomness: Randomness,
+        cache: SnapshotCache | None = None,
+        read_file_stamp: Callable[[], object] | None = None,
+    ) -> None:
         """Open the register; the first start creates its key.
+
+        ``read_file_stamp`` returns, in constant time, a value that changes whenever the file is replaced. With it, a
+        failed lookup never loads the file: it sets ``has_missed_change``, and the caller awaits ``catch_up``.
 
         Raises SealError or FormatError if a file was tampered with: the service must not start then.
         """
         self._randomness = randomness
-        self._sealed = SealedRegister(disk, randomness)
-        self._identities: dict[str, Identity] = {}
-        """By ARN, as proofs describe them, without secret access keys, so that each one is in memory once."""
-        self._accounts: dict[AccountId, Identity] = {}
-        """The root users, which have what applies to their whole account."""
-        self._names = PrincipalNames(())
-        self._long_term: dict[str, Credential] = {}
-        self._sessions: dict[bytes, Credential] = {}
+        self._cache = cache or SnapshotCache()
+        self._sealed = SealedRegister(disk, randomness, self._cache.decoder)
+        self._read_file_stamp = read_file_stamp
+        self._loaded_stamp = None if read_file_stamp is None else read_file_stamp()
+        self._loading = threading.Lock()
         self._extra_reads = MAX_EXTRA_READS
-        self._use(self._sealed.load())
+        self._snapshot = self._open_snapshot(self.file.read_sealed())
+        self.has_missed_change = False
 
     @property
     def register(self) -> Register:
         """The stored register, with secrets."""
-        return self._sealed.load().identities
+        return self.stored.identities
 
     @property
     def stored(self) -> StoredRegister:
         """All that the stored register contains, with secrets."""
-        return self._sealed.load()
+        self._load_if_changed()
+        return self._snapshot.stored
+
+    @property
+    def index(self) -> StoreIndex:
+        """The lookup tables of the register in memory."""
+        return self._snapshot.index
 
     @property
     def known(self) -> StoredRegister:
         """All that the register in memory contains, without secret access keys."""
-        return self._known
+        return self._snapshot.index.stored
 
     @property
     def keys(self) -> StoredRegister:
-        """All that the register contains beside identities."""
-        return self._keys
+        """All that the register in memory contains beside identities."""
+        return self._snapshot.keys
 
     @property
     def has_own_keys(self) -> bool:
         """Whether the register has a format with keys of its own, and says who may have them."""
-        return self.file.is_keyed(self.file.sealed)
+        return self.file.is_keyed(self._snapshot.sealed)
 
-    def opened(self, sealed: bytes) -> StoredRegister:
-        """Return what a sealed register contains; raises FormatError, SealError."""
-        return self._sealed.opened(sealed)
+    def opened(self, sealed: bytes, key: Secret | None = None) -> StoredRegister:
+        """Return the content of a sealed register, whose ``key`` this host may lack; raises FormatError, SealError."""
+        if key is None:
+            return self._open_snapshot(sealed).stored
+        return self._cache.add(sealed, self._sealed.opened(sealed, key)).stored
+
+    def seal(self, stored: StoredRegister, generation: int, new_key: Secret | None) -> bytes:
+        """Return the file for a register, under the present key or a new one, without storing it."""
+        return self._sealed.seal(stored, generation, new_key)
 
     def complete(self, completed: Callable[[StoredRegister], StoredRegister]) -> None:
         """Have each register completed before it is stored."""
@@ -152,23 +153,30 @@ class SealedCredentials(CredentialReader):
         Raises SealError or FormatError if the file was tampered with; the loaded register stays in use then.
         """
         self._extra_reads = MAX_EXTRA_READS
-        return self._refreshed()
+        return self._load_if_changed()
+
+    async def catch_up(self) -> None:
+        """Return when the newest file is in use, which a worker thread loads if necessary."""
+        if self._read_file_stamp is None or self._read_file_stamp() != self._loaded_stamp:
+            with suppress(FormatError, SealError, OSError):  # the periodic refresh reports it
+                await asyncio.to_thread(self.refresh)
 
     def replace(self, register: Register) -> None:
         """Store another register, durably. The caller must hold the lock of the directory."""
-        self.store(replace(self._sealed.load(), identities=register))
+        self.store(replace(self.stored, identities=register))
 
     def store(self, stored: StoredRegister) -> None:
         """Store all that the register is to contain, durably. The caller must hold the lock of the directory."""
         self._sealed.store(stored)
-        self._use(stored)
+        self._load_if_changed()
 
     def replace_keys(self, purposes: Iterable[Purpose], now: int, *, end_sessions: bool = False) -> None:
         """Replace the keys for these purposes, durably. The caller must hold the lock of the directory.
 
         Sessions that were opened before stay valid as ``core.identities.session.is_usable`` says, or end.
         """
-        self._use(self._sealed.replace_keys(self._sealed.load(), purposes, now, end_sessions=end_sessions))
+        self._sealed.replace_keys(self.stored, purposes, now, end_sessions=end_sessions)
+        self._load_if_changed()
 
     def keep(self, keys: StoredRegister, now: int, *, replaced: bool) -> None:
         """Store what the register is to contain beside identities, with new keys if they are to be ``replaced``.
@@ -177,18 +185,19 @@ class SealedCredentials(CredentialReader):
         """
         stored = replace(keys, identities=self.register)
         if replaced:
-            self._use(self._sealed.replace_keys(stored, Purpose, now))
+            self._sealed.replace_keys(stored, Purpose, now)
         elif needs_new_session_key(stored, now):
-            self._use(self._sealed.renew_session_key(stored, now))
+            self._sealed.renew_session_key(stored, now)
         else:
-            self.store(stored)
+            self._sealed.store(stored)
+        self._load_if_changed()
 
     def end_sessions(self, name: str, before: int, now: int) -> None:
         """End all sessions that have this name in their past and began before a time, durably.
 
         The caller must hold the lock of the directory, and the register must have keys of its own.
         """
-        stored = self._sealed.load()
+        stored = self.stored
         self.store(replace(stored, ended=with_ended(stored.ended, name, before, now)))
 
     def reinstate(self, older: StoredRegister, after: int, now: int) -> None:
@@ -196,27 +205,31 @@ class SealedCredentials(CredentialReader):
 
         It gets a generation higher than ``after``, and new keys.
         """
-        present = self._sealed.load()
+        present = self.stored
         ended = end_revived_sessions(present.ended, present.identities, older.identities, now)
         stored = replace(present, identities=older.identities, policies=older.policies, ended=ended)
-        self._use(self._sealed.replace_keys(stored, Purpose, now, after=after))
+        self._sealed.replace_keys(stored, Purpose, now, after=after)
+        self._load_if_changed()
 
     def find(self, access_key_id: str, session_token: bytes | None) -> Credential | None:
         """Return the credential; None if the access key is unknown or does not belong to the session."""
-        found = self._cached(access_key_id, session_token)
-        if found is None and self.refresh_for_miss():
-            found = self._cached(access_key_id, session_token)
+        snapshot = self._snapshot
+        found = snapshot.find(access_key_id, session_token)
+        if found is None and self._check_for_change(snapshot):
+            found = self._snapshot.find(access_key_id, session_token)
         return found
 
     def existing(self, named: Collection[str]) -> dict[str, str]:
         """Return the unique ids of those principals that exist, by ARN."""
-        found = self._names.existing(named)
-        return self._names.existing(named) if len(found) < len(named) and self.refresh_for_miss() else found
+        snapshot = self._snapshot
+        found = snapshot.index.names.existing(named)
+        if len(found) < len(named) and self._check_for_change(snapshot):
+            found = self.index.names.existing(named)
+        return found
 
     def account_policies(self, account: AccountId) -> tuple[str, ...]:
         """Return the policies that limit all principals of an account, as JSON."""
-        root = self._accounts.get(account)
-        return () if root is None else root.policies
+        return self._snapshot.account_policies(account)
 
     def create_root(self, account: AccountId) -> tuple[str, str]:
         """Create and store an access key for an account's root user; return its id and secret."""
@@ -234,86 +247,31 @@ class SealedCredentials(CredentialReader):
 
     def token(self, session: StsSession) -> str:
         """Return the token of a session. Nothing else is stored of a session."""
-        return seal_session(session, self._keys.session_keys, self._randomness)
+        return seal_session(session, self.keys.session_keys, self._randomness)
 
-    def _cached(self, access_key_id: str, session_token: bytes | None) -> Credential | None:
-        if session_token is None:
-            return self._long_term.get(access_key_id)
-        found = self._sessions.get(session_token) or self._opened(session_token)
-        return found if found is not None and found.access_key_id == access_key_id else None
-
-    def refresh_for_miss(self) -> bool:
-        """Load the register if it has changed, so that what is new works at once; return whether it has.
-
-        Does nothing if too many asked for what does not exist.
-        """
-        if self._extra_reads:
+    def _check_for_change(self, searched: CredentialSnapshot) -> bool:
+        """After a failed lookup, return whether there is a newer snapshot, so that new credentials work at once."""
+        if self._read_file_stamp is not None:
+            self.has_missed_change |= self._read_file_stamp() != self._loaded_stamp
+        elif self._extra_reads:
             self._extra_reads -= 1
             with suppress(FormatError, SealError, OSError):
-                return self._refreshed()
-        return False
+                self._load_if_changed()
+        return self._snapshot is not searched
 
-    def _refreshed(self) -> bool:
-        stored = self._sealed.load_if_changed()
-        if stored is not None:
-            self._use(stored)
-        return stored is not None
+    def _load_if_changed(self) -> bool:
+        # The lock keeps a slow thread from replacing a newer snapshot with an older one.
+        with self._loading:
+            stamp = None if self._read_file_stamp is None else self._read_file_stamp()
+            try:
+                if self.file.sealed == self._snapshot.sealed:
+                    return False
+                self._snapshot = self._open_snapshot(self.file.read_sealed())
+                return True
+            finally:
+                self._loaded_stamp = stamp  # also after a failure, or every lookup would wait for another attempt
 
-    def _use(self, stored: StoredRegister) -> None:
-        register = effective(stored.identities, stored.policies)
-        self._keys = replace(stored, identities=())
-        self._identities = {identity.arn: _without_secrets(identity) for identity in register}
-        self._known = replace(stored, identities=tuple(map(_without_secrets, stored.identities)))
-        self._accounts = {identity.account: identity for identity in register if identity.kind == "root"}
-        self._names = PrincipalNames(register)
-        self._long_term = {
-            key.id: replace(self._credential(key, identity), public=key.public)
-            for identity in register
-            for key in identity.keys
-            if key.active
-        }
-        self._session_ends = SessionEnds(
-            register, self._long_term, stored.ended, [issuer.name for issuer in stored.issuers]
-        )
-        self._sessions.clear()
-
-    def _opened(self, token: bytes) -> Credential | None:
-        try:
-            session, key = open_session(token, self._keys.session_keys)
-        except (FormatError, SealError):
-            return None
-        identity = self._identities.get(session.arn)
-        if identity is None or identity.unique_id != session.unique_id or not is_usable(session, identity, key.closed):
-            return None
-        if self._session_ends.has_ended(session):
-            return None
-        if len(self._sessions) >= _SESSIONS:
-            self._sessions.clear()
-        return self._sessions.setdefault(token, self._credential(session.key, identity, session))
-
-    def _credential(self, key: AccessKey, identity: Identity, session: StsSession | None = None) -> Credential:
-        account = self._accounts.get(identity.account)
-        return Credential(
-            access_key_id=key.id,
-            secret=Secret.from_buffer(bytearray(key.secret)),
-            holder=AccessKeyHolder(
-                session_principal(identity, session),
-                identity.account,
-                attached_claims(identity, session),
-                request_context(identity, session),
-                self.account_policies(identity.account),
-                identity.default_key or ("" if account is None else account.default_key),
-            ),
-            second_factor=session.issued if session is not None and session.second_factor else None,
-            begins=0 if session is None else session.issued,
-            expires=None if session is None else session.expires,
-            session=None if session is None else replace(session, key=_without_secret(session.key)),
-        )
-
-
-def _without_secrets(identity: Identity) -> Identity:
-    return replace(identity, keys=tuple(map(_without_secret, identity.keys)))
-
-
-def _without_secret(key: K) -> K:
-    return replace(key, secret=b"")
+    def _open_snapshot(self, sealed: bytes | None) -> CredentialSnapshot:
+        if sealed is None:
+            return CredentialSnapshot(None, self._sealed.create_empty())
+        return self._cache.find(sealed) or self._cache.add(sealed, self._sealed.opened(sealed))

@@ -11,7 +11,7 @@ from keystead.core.identities.sealing_keys import SEALING_KEYS, Holders, StoredR
 from keystead.core.protocols import authentication
 from keystead.errors import NotPermitted, UnknownOperator
 from keystead.identifiers import OperatorId
-from keystead.persistence.sealed_file import SealedFile, key_id
+from keystead.persistence.sealed_file import SealedFile, compute_fingerprint, key_id
 from keystead.primitives.hpke import seal_to
 from keystead.primitives.labels import Label
 from keystead.primitives.openssh import OperatorKey
@@ -68,7 +68,9 @@ class RegisterHandover:
         return authentication.RegisterKey(seal_to(request.recipient, Label.REGISTER_KEY.value, key.view))
 
     def newest(self, request: authentication.NewestRegisterRequest, challenge: bytes) -> authentication.NewestRegister:
-        """Return the register if it is newer than that of the service that asks, and its key if that is another one.
+        """Return the register if the service that asks may lack its changes, and its key if that is another one.
+
+        It reads the whole file, so call it on a worker thread.
 
         Raises SessionError, SignatureError, and NotPermitted for a service that is not among the holders of the keys.
         """
@@ -76,7 +78,7 @@ class RegisterHandover:
         self._require_colleague(request.operator, Label.NEWEST_REGISTER_REQUEST, signed, request.signature)
         sealed, current = self._register.file.current()
         register = key = b""
-        if sealed is not None and self._register.file.generation_of(sealed) > request.generation:
+        if sealed is not None and self._is_wanted(sealed, request):
             register = sealed
             if key_id(current) != request.key_id:
                 self._require_holder(request.operator, sealed)
@@ -98,6 +100,11 @@ class RegisterHandover:
         answer = authentication.KeyStoreKeys(self._operator, sealed)
         signature = self._key.sign_ed25519(Label.KEY_STORE_KEYS, answer.signed(request.recipient))
         return authentication.KeyStoreKeys(self._operator, sealed, signature)
+
+    def _is_wanted(self, sealed: bytes, request: authentication.NewestRegisterRequest) -> bool:
+        if isinstance(request, authentication.DifferingRegisterRequest):
+            return compute_fingerprint(sealed) != request.fingerprint
+        return self._register.file.generation_of(sealed) > request.generation
 
     def _require_colleague(self, asking: OperatorId, label: Label, signed: bytes, signature: bytes) -> None:
         operator = self._state().operator(asking)

@@ -7,10 +7,10 @@ the caller by its policies, runs the operation, stores what it changed, and rend
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager
 from functools import lru_cache, partial
 from types import MappingProxyType
-from typing import Final
+from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
@@ -44,7 +44,6 @@ from keystead.errors import (
     NotWrittenDown,
     PeerUnavailable,
     RepositoryError,
-    SealError,
     ServiceError,
 )
 from keystead.identifiers import AccountId, OperatorId, Region
@@ -53,6 +52,7 @@ from keystead.services.authentication.authenticator import AUTHENTIC, SigningKey
 from keystead.services.authentication.credentials import SealedCredentials
 from keystead.services.authentication.trail import IdentityTrail, TrailQueue, Witness
 
+T = TypeVar("T")
 _OK: Final = 200
 _GLOBAL: Final = Region("us-east-1")
 """The region that clients sign requests to AWS IAM for, wherever they are."""
@@ -102,6 +102,7 @@ class IdentityRequests:
         }
         self._change = change
         self._changing = asyncio.Lock()
+        self._searching = asyncio.Lock()
         self._trail = TrailQueue(trail)
         self._request_ids = RequestIds(randomness)
         self._report = report
@@ -124,6 +125,7 @@ class IdentityRequests:
             form = decoding.decode(request.body)
             service = form.service
             _require_form_alone(request.signed)
+            await self._credentials.catch_up()
             bill = RequestBill(self._limiter)
             done = await self._with_new_key(form, request.signed, request_id, now, bill)
             body = rendering.render(service, form.action, self._content(done), text_id)
@@ -158,8 +160,7 @@ class IdentityRequests:
                 raise ServiceError(
                     "IDPCommunicationError", "The keys of the identity provider cannot be fetched."
                 ) from None
-        with suppress(FormatError, SealError, OSError):  # whoever follows the register reports it
-            self._credentials.refresh()
+        await self._credentials.catch_up()
         return await self._done(form, signed, request_id, now, bill)
 
     async def _done(
@@ -181,12 +182,11 @@ class IdentityRequests:
         try:
             parameters = decoding.parameters(form, operation.parameters)
             if operation.changes:
-                _refuse_denied(operation, asked, parameters)
+                await self._run_on_worker(partial(_refuse_denied, operation, asked, parameters))
                 return await self._changed(operation, asked_with, parameters, act)
-            done = operation.run(asked, parameters)
+            run = partial(operation.run, asked, parameters)
+            done = await self._run_on_worker(run) if form.service == decoding.IAM else run()
         except ServiceError as error:
-            if self._credentials.refresh_for_miss():  # a command has replaced the register since
-                return await self._done(form, signed, request_id, now, bill)
             code = rendering.error_name(error.code)
             if asked.caller is not None and (operation.changes or code == _DENIED):  # strangers could fill the disk
                 await self._record_refusal(replace(act, code=code), asked.caller)
@@ -216,6 +216,11 @@ class IdentityRequests:
         concerned = {name[:_MAX_REFUSED_NAME_CHARACTERS]: details for name, details in act.concerned.items()}
         await self._trail.record(replace(act, concerned=concerned))
 
+    async def _run_on_worker(self, search: Callable[[], T]) -> T:
+        """Run an operation that searches the register on another thread than the one that signs proofs."""
+        async with self._searching:  # one at a time, because each thread competes for the interpreter lock
+            return await asyncio.to_thread(search)
+
     async def _changed(
         self,
         operation: IdentityOperation,
@@ -239,8 +244,7 @@ class IdentityRequests:
 
         async with self._changing:
             done = await asyncio.to_thread(change)
-        with suppress(FormatError, SealError, OSError):  # whoever follows the register reports it
-            self._credentials.refresh()
+        await self._credentials.catch_up()
         return done
 
     def _claim(self, signed: AuthenticationRequest, service: str, now: int) -> Claimed:
@@ -260,8 +264,10 @@ class IdentityRequests:
         """Return what an operation is given, as these credentials say; raises ServiceError."""
         context = _context(signed, now)
         caller = None if claim is None else _caller(claim, signing_keys, context, now)
+        index = credentials.index
         return Asked(
-            stored=credentials.known,
+            stored=index.stored,
+            index=index,
             caller=caller,
             context=context,
             now=now,

@@ -11,7 +11,8 @@ from typing import Final
 import msgspec
 
 from keystead.core.identities.issuers import IssuerKey, Issuers, read_key_set
-from keystead.errors import KeysteadError, PeerUnavailable
+from keystead.errors import PeerUnavailable
+from keystead.services.authentication.error_reporting import report_errors
 
 AGE: Final = 900.0
 """Seconds after which keys are fetched again, so that withdrawn ones are refused."""
@@ -106,12 +107,11 @@ class IssuerKeys:
         """Fetch the keys of an issuer, and store them if they are others."""
         attempt = self._attempts[url] = _Attempt(asyncio.get_running_loop().time(), asyncio.Event())
         try:
-            keys = read_key_set(await self._fetch(url))
-            if self._fetched().get(url, keys) != keys:
-                await self._store(url, keys)
-            attempt.has_failed = False
-        except (KeysteadError, OSError) as error:
-            self._report(f"{url}: {error}")
+            with report_errors(lambda reason: self._report(f"{url}: {reason}")):
+                keys = read_key_set(await self._fetch(url))
+                if self._fetched().get(url, keys) != keys:
+                    await self._store(url, keys)
+                attempt.has_failed = False
         finally:
             attempt.over.set()
         return attempt

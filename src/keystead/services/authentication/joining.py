@@ -11,6 +11,8 @@ from keystead.errors import PeerUnavailable, Refusal
 from keystead.persistence.domain_directory import DomainDirectory
 from keystead.persistence.sealed_file import key_files, sealed_file
 from keystead.persistence.shared_register import CREDENTIALS
+from keystead.services.authentication.sealed_register import open_store
+from keystead.services.authentication.store_codec import StoreDecoder
 from keystead.transport.register_key_client import RegisterClient
 
 LOOK: Final = 1.0
@@ -36,6 +38,11 @@ class RegisterClients:
                 self._clients[address] = self._client(address)
         return self._clients
 
+    def close(self) -> None:
+        """Close all connections."""
+        while self._clients:
+            self._clients.popitem()[1].close()
+
 
 async def obtain_register(
     disk: Disk, others: RegisterClients, domain: DomainDirectory, report: Callable[..., object]
@@ -55,6 +62,7 @@ async def obtain_register(
                 given = await client.ask(0, b"")
                 if given is None or given.key is None:
                     raise PeerUnavailable("no host has shared its register yet")
+                open_store(given.sealed, given.key, StoreDecoder())  # once on disk, a bad one would fail every start
             except (PeerUnavailable, Refusal) as error:
                 report("register_key_awaited", address=address, reason=str(error))
             else:

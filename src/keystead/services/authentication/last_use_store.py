@@ -31,7 +31,7 @@ SYNC_INTERVAL_SECONDS: Final = 10.0
 
 
 class LastUseStore:
-    """Keeps one process's tracker, the host's file and the shared database equal. Owned by one event loop."""
+    """Keeps one process's tracker, the host's file and the shared database equal. It needs an event loop of its own."""
 
     def __init__(
         self,
@@ -75,8 +75,9 @@ class LastUseStore:
             shared = self._decode(content, "the database")
             self._adopt(shared)
             # Not for entries that are only missing here: this host may not know a new access key yet.
-            if not self._tracker.uses.items() <= shared.items():
-                await replace_last_uses(database, generation, encode_last_uses(self._tracker.uses))
+            own = dict(self._tracker.uses)
+            if not own.items() <= shared.items():
+                await replace_last_uses(database, generation, encode_last_uses(own))
         except (RepositoryError, OSError) as error:
             self._report(f"cannot share the last uses of access keys: {error}")
 
@@ -100,7 +101,14 @@ class LastUseStore:
             return {}
 
     def _adopt(self, uses: LastUses) -> None:
-        self._tracker.uses = merge_last_uses(self._tracker.uses, uses, self._list_names())
+        # In place, because the thread that signs proofs records uses meanwhile.
+        known = dict(self._tracker.uses)
+        merged = merge_last_uses(known, uses, self._list_names())
+        for name in known.keys() - merged.keys():
+            self._tracker.uses.pop(name, None)
+        for name, use in merged.items():
+            if use is not known.get(name):
+                self._tracker.uses[name] = max(use, self._tracker.uses.get(name, use))
 
     def _list_names(self) -> set[str]:
         """Return the unique ids of all roles, and the ids of all access keys."""

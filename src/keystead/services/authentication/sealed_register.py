@@ -5,49 +5,56 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.encoding import StrictCodec
 from keystead.core.identities import sealing_keys
 from keystead.core.identities.register import Register
 from keystead.core.identities.released_form import released_form
 from keystead.core.identities.sealing_keys import Purpose, SealingKey, StoredRegister
 from keystead.core.ports import Disk, Randomness
-from keystead.persistence.sealed_file import KEY_SIZE, SealedFile
+from keystead.errors import FormatError
+from keystead.persistence.sealed_file import KEY_SIZE, SealedFile, names_key, opened
 from keystead.primitives.labels import Label
 from keystead.primitives.secret import Secret
+from keystead.services.authentication.store_codec import StoreDecoder, encode_store, is_valid_identity
 
-_codec: Final[StrictCodec[StoredRegister]] = StrictCodec(StoredRegister, "a register of identities")
+
+def open_store(sealed: bytes, key: Secret, decoder: StoreDecoder) -> StoredRegister:
+    """Return the register in a sealed file; raises FormatError or SealError unless a service could run on it."""
+    content = opened(sealed, key, Label.CREDENTIALS)
+    if names_key(sealed):
+        return decoder.decode(content)
+    try:
+        identities = msgspec.msgpack.decode(content, type=Register)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        raise FormatError("not a register of identities") from None
+    if not all(map(is_valid_identity, identities)):
+        raise FormatError("the register of identities has a malformed entry")
+    # Before it had keys of its own, the key of the file was used for everything.
+    only = (SealingKey(1, bytes(key.view)),)
+    return StoredRegister(identities, only, only)
 
 
 class SealedRegister:
     """The register in its file (``spec/register.md``, section 2)."""
 
-    def __init__(self, disk: Disk, randomness: Randomness) -> None:
+    def __init__(self, disk: Disk, randomness: Randomness, decoder: StoreDecoder) -> None:
         """Open the file; the first start creates its key.
 
         Raises FormatError if the key is damaged, SealError if it is lost.
         """
         self._randomness = randomness
+        self._decoder = decoder
         self.completed: Callable[[StoredRegister], StoredRegister] = lambda stored: stored
         """Called with each register that is about to be stored; returns it with what others add."""
         self.file: Final = SealedFile(disk, "credentials", Label.CREDENTIALS, randomness, keyed=True)
 
-    def load_if_changed(self) -> StoredRegister | None:
-        """Return the register if the file has changed since the last ``load`` or ``store``; raises as ``load`` does."""
-        return self.load() if self.file.changed else None
+    def opened(self, sealed: bytes, key: Secret | None = None) -> StoredRegister:
+        """Return the register in a sealed file, whose ``key`` this host may lack; raises FormatError, SealError."""
+        return open_store(sealed, key or self.file.key_of(sealed), self._decoder)
 
-    def load(self) -> StoredRegister:
-        """Return the register; raises FormatError or SealError if the file was tampered with."""
-        sealed = self.file.read_sealed()
-        return self._with_first_keys() if sealed is None else self.opened(sealed)
-
-    def opened(self, sealed: bytes) -> StoredRegister:
-        """Return the register in a sealed file; raises FormatError, SealError."""
-        content = self.file.opened(sealed)
-        if self.file.is_keyed(sealed):
-            return _codec.decode(content)
-        # Before it had keys of its own, the key of the file was used for everything.
-        only = (SealingKey(1, bytes(self.file.key_of(sealed).view)),)
-        return StoredRegister(msgspec.msgpack.decode(content, type=Register), only, only)
+    def seal(self, stored: StoredRegister, generation: int, new_key: Secret | None) -> bytes:
+        """Return the file for a register, under the present key or a new one; raises as ``store`` does."""
+        has_keys = new_key is not None or self.file.is_keyed(self.file.sealed)
+        return self.file.seal(encode_store(stored) if has_keys else released_form(stored), generation, new_key)
 
     def store(self, stored: StoredRegister) -> None:
         """Write the register, durably.
@@ -56,7 +63,7 @@ class SealedRegister:
         """
         has_keys = self.file.is_keyed(self.file.sealed)
         stored = self.completed(stored)
-        self.file.save(_codec.encode(stored) if has_keys else released_form(stored))
+        self.file.save(encode_store(stored) if has_keys else released_form(stored))
 
     def replace_keys(
         self,
@@ -66,8 +73,8 @@ class SealedRegister:
         *,
         end_sessions: bool = False,
         after: int = 0,
-    ) -> StoredRegister:
-        """Write the register with new keys for these purposes, durably, and return it.
+    ) -> None:
+        """Write the register with new keys for these purposes, durably.
 
         The directory must be locked. A register that has no keys of its own yet gets all of them. With a new key of the
         register, its generation is higher than ``after``.
@@ -76,18 +83,17 @@ class SealedRegister:
         stored = self.completed(stored)
         changed = sealing_keys.with_new_keys(stored, chosen, self._new_secret, now, end_sessions=end_sessions)
         if Purpose.REGISTER in chosen:
-            self.file.save_under_new_key(_codec.encode(changed), after=after)
+            self.file.save_under_new_key(encode_store(changed), after=after)
         else:
-            self.file.save(_codec.encode(changed))
-        return changed
+            self.file.save(encode_store(changed))
 
-    def renew_session_key(self, stored: StoredRegister, now: int) -> StoredRegister:
-        """Write the register with another key of sessions, durably, and return it. The directory must be locked."""
+    def renew_session_key(self, stored: StoredRegister, now: int) -> None:
+        """Write the register with another key of sessions, durably. The directory must be locked."""
         changed = sealing_keys.with_new_session_key(self.completed(stored), self._new_secret(), now)
-        self.file.save(_codec.encode(changed))
-        return changed
+        self.file.save(encode_store(changed))
 
-    def _with_first_keys(self) -> StoredRegister:
+    def create_empty(self) -> StoredRegister:
+        """Return the register of a new installation, which has only keys."""
         sessions, buckets, key_stores = ((SealingKey(1, self._new_secret()),) for _ in range(3))
         return StoredRegister((), sessions, buckets, key_store_keys=key_stores)
 

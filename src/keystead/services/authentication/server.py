@@ -4,7 +4,8 @@ Identity services introduce themselves alike, and then send requests one by one.
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections import Counter
+from collections.abc import Callable, Coroutine, Mapping
 from typing import Final, Protocol
 
 from keystead.core.domain.state import DomainState, Permission
@@ -24,7 +25,7 @@ from keystead.services.authentication.identity_requests import IdentityRequests
 from keystead.services.authentication.storage_requests import StorageAuthorizer
 
 _MOST_UNANSWERED: Final = 256
-"""Requests of an identity service that are answered at the same time."""
+"""Requests on one connection that are answered at the same time."""
 
 
 class ModuleSession(Protocol):
@@ -97,6 +98,7 @@ class FrontEndConnection(ChannelHandler):
         identity: IdentityRequests | None = None,
     ) -> None:
         """``state`` returns the newest state of the domain; ``identity`` answers identity services."""
+        self._delayed: list[authentication.Batch | authentication.StorageBatch] = []
         self._handover = handover
         self._authenticator = authenticator
         self._storage = storage
@@ -129,7 +131,9 @@ class FrontEndConnection(ChannelHandler):
                 operator = self._introduced_operator(Permission.SERVE)
                 channel.send(authentication.encode(self._storage.renewal.renew(decoded, operator)))
             elif isinstance(decoded, authentication.Batch | authentication.StorageBatch):
-                channel.send(authentication.encode(self._verdicts(decoded)))
+                self._answer_batch(decoded, channel)
+            elif isinstance(decoded, authentication.NewestRegisterRequest):
+                self._start_task(self._send_register(decoded, channel))
             else:
                 channel.send(authentication.encode(self._handed_over(decoded)))
         except Refusal:
@@ -140,17 +144,58 @@ class FrontEndConnection(ChannelHandler):
         self._channel = None
 
     def _handed_over(
-        self,
-        request: authentication.RegisterKeyRequest
-        | authentication.NewestRegisterRequest
-        | authentication.KeyStoreKeysRequest,
-    ) -> authentication.RegisterKey | authentication.NewestRegister | authentication.KeyStoreKeys:
+        self, request: authentication.RegisterKeyRequest | authentication.KeyStoreKeysRequest
+    ) -> authentication.RegisterKey | authentication.KeyStoreKeys:
         """Return what another service of the domain gets, which signs each request instead of an introduction."""
         if isinstance(request, authentication.RegisterKeyRequest):
             return self._handover.key_alone(request, self._nonce)
-        if isinstance(request, authentication.NewestRegisterRequest):
-            return self._handover.newest(request, self._nonce)
         return self._handover.key_store_keys(request, self._nonce)
+
+    async def _send_register(self, request: authentication.NewestRegisterRequest, channel: Channel) -> None:
+        try:
+            response = await asyncio.to_thread(self._handover.newest, request, self._nonce)
+        except (Refusal, OSError):
+            channel.close()
+        else:
+            channel.send(authentication.encode(response))
+
+    def _start_task(self, work: Coroutine[object, object, None]) -> None:
+        """Finish a request later; raises NotPermitted if too many are unfinished."""
+        if len(self._answering) >= _MOST_UNANSWERED:
+            work.close()
+            raise NotPermitted("too many unanswered requests")
+        task = asyncio.create_task(work)
+        self._answering.add(task)
+        task.add_done_callback(self._answering.discard)
+
+    def _answer_batch(self, batch: authentication.Batch | authentication.StorageBatch, channel: Channel) -> None:
+        """Send the verdicts, unless a request names credentials that only a newer register may have."""
+        self._introduced_operator(Permission.SERVE)
+        credentials = self._authenticator.credentials
+        if not self._delayed:  # verdicts go out in order
+            credentials.has_missed_change = False
+            verdicts = self._verdicts(batch)
+            if not credentials.has_missed_change:
+                channel.send(authentication.encode(verdicts))
+                return
+            # These verdicts are not sent, so the metrics must not count them.
+            judge = self._storage if isinstance(batch, authentication.StorageBatch) else self._authenticator
+            judge.verdicts -= Counter(map(_name_verdict, verdicts.verdicts))
+            self._start_task(self._answer_delayed(channel))
+        elif len(self._delayed) >= _MOST_UNANSWERED:
+            raise NotPermitted("too many unanswered batches")
+        self._delayed.append(batch)
+
+    async def _answer_delayed(self, channel: Channel) -> None:
+        try:
+            await self._authenticator.credentials.catch_up()
+            while self._delayed:
+                channel.send(authentication.encode(self._verdicts(self._delayed.pop(0))))
+        except Refusal:
+            channel.close()
+        except Exception:
+            channel.close()  # or the front end would wait for these verdicts forever
+            raise
 
     def _introduced(self, introduction: authentication.Introduction) -> None:
         if self._audience is not None:
@@ -175,11 +220,9 @@ class FrontEndConnection(ChannelHandler):
     def _answer(self, request: authentication.IdentityRequest) -> None:
         """Answer a request of an identity service, now or later."""
         self._introduced_operator(Permission.IDENTIFY)
-        if self._identity is None or len(self._answering) >= _MOST_UNANSWERED:
-            raise NotPermitted("no further requests of identity services")
-        answering = asyncio.create_task(self._answer_later(self._identity, request))
-        self._answering.add(answering)
-        answering.add_done_callback(self._answering.discard)
+        if self._identity is None:
+            raise NotPermitted("no requests of identity services")
+        self._start_task(self._answer_later(self._identity, request))
 
     async def _answer_later(self, identity: IdentityRequests, request: authentication.IdentityRequest) -> None:
         try:
@@ -203,5 +246,9 @@ class FrontEndConnection(ChannelHandler):
             return authentication.Verdicts(batch.number, self._vouching.tokens(), judged)
         authenticate = self._authenticator.authenticate
         verdicts = tuple([authenticate(request, audience, vouchers, now) for request in batch.requests])
-        self._authenticator.verdicts.update([one.code if isinstance(one, Denied) else AUTHENTIC for one in verdicts])
+        self._authenticator.verdicts.update(map(_name_verdict, verdicts))
         return authentication.Verdicts(batch.number, self._vouching.tokens(), verdicts)
+
+
+def _name_verdict(verdict: object) -> str:
+    return verdict.code if isinstance(verdict, Denied) else AUTHENTIC

@@ -1,11 +1,11 @@
 """Keeps this host's register as new as that of the database and of other hosts (``spec/register.md``, section 6).
 
-None of them is trusted: a register counts only if it opens, and never replaces a newer one.
+None of them is trusted: a register counts only if it opens, and never replaces one with changes that it lacks.
 """
 
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from typing import Final
 
 from msgspec.structs import replace
@@ -14,26 +14,38 @@ from keystead.core.domain.state import DomainState, Permission
 from keystead.core.identities import sealing_keys
 from keystead.core.identities.sealing_keys import StoredRegister
 from keystead.core.ports import Clock, LockedDisk
-from keystead.errors import ConflictError, OperatorError, PeerUnavailable, Refusal, RepositoryError, UnknownSealingKey
+from keystead.errors import ConflictError, OperatorError, PeerUnavailable, Refusal, UnknownSealingKey
 from keystead.identifiers import OperatorId
+from keystead.persistence.database import Database
 from keystead.persistence.engine import opened
-from keystead.persistence.sealed_file import key_id
-from keystead.persistence.shared_register import CREDENTIALS, SharedRegister
+from keystead.persistence.sealed_file import compute_fingerprint, key_id
 from keystead.services.authentication.credentials import SealedCredentials
+from keystead.services.authentication.error_reporting import report_errors
 from keystead.services.authentication.joining import LOOK, RegisterClients
+from keystead.services.authentication.reconciling import Merge, StoreReconciler
 from keystead.transport.register_key_client import NewerRegister, RegisterClient
 
 _LOOK_AT_DATABASE: Final = 0.5
 """Seconds between two looks, so that every host refuses a removed principal within one second."""
 _PATIENCE: Final = 20
 """Looks at the database within which another host should have given the key of a newer register."""
+_MAX_REPORTED_CONFLICTS: Final = 20
+"""In the log. The audit trail has all of them."""
 
 
 class RegisterSharing:
-    """Shares the register of a running service. Owned by its event loop."""
+    """Shares the register of a running service. It reads whole files, so it needs an event loop of its own."""
 
-    def __init__(self, credentials: SealedCredentials, disk: LockedDisk, report: Callable[[str], None]) -> None:
-        """``report`` is called with each problem, again and again."""
+    def __init__(
+        self,
+        credentials: SealedCredentials,
+        disk: LockedDisk,
+        report: Callable[[str], None],
+        record_merge: Callable[[Merge], None],
+    ) -> None:
+        """``report`` is called each time a problem occurs; ``record_merge`` writes a merge into the audit trail."""
+        self._record_merge = record_merge
+        self._reconciler = StoreReconciler(credentials, self._announce_merge)
         self._credentials = credentials
         self._disk = disk
         self._report = report
@@ -52,29 +64,29 @@ class RegisterSharing:
 
     async def _follow_database(self, url: str) -> None:
         async with opened(url) as database:
-            shared = SharedRegister(database, CREDENTIALS, self.file, self.note_older)
             while True:
                 await asyncio.sleep(_LOOK_AT_DATABASE)
-                await self.look_at_database(shared)
+                await self.look_at_database(database)
 
     async def _follow_hosts(self, others: RegisterClients) -> None:
-        while True:
-            await asyncio.sleep(LOOK)
-            with suppress(OperatorError):  # whoever follows the configuration reports it
-                await self.look_at_hosts(list(others.present().values()))
+        with closing(others):
+            while True:
+                await asyncio.sleep(LOOK)
+                with suppress(OperatorError):  # whoever follows the configuration reports it
+                    await self.look_at_hosts(list(others.present().values()))
 
     def note_older(self) -> None:
         """Report that the database has an older register than this host."""
         self.went_back += 1
         self._report("the database has an older register than this host, which refuses it and stores the newest again")
 
-    async def look_at_database(self, shared: SharedRegister) -> None:
-        """Take over a newer register from the database, or give it the one of this host."""
-        with self._lock() as is_locked:
+    async def look_at_database(self, database: Database) -> None:
+        """Take the changes in the database that this host lacks, and give it those that it lacks."""
+        with report_errors(self._report), self._lock() as is_locked:
             if not is_locked:
                 return
             try:
-                await shared.synchronize()
+                await self._reconciler.connect(database, self.note_older).synchronize()
                 self._credentials.refresh()
                 self.file.forget_former_key()
                 self._looks_without_key = 0
@@ -84,30 +96,31 @@ class RegisterSharing:
                 self.lacks_key = self._looks_without_key > _PATIENCE
                 if self.lacks_key:
                     self._report(f"{error}: no host gives it. See keystead principal reinstate")
-            except (RepositoryError, Refusal, OSError) as error:
-                self._report(str(error))
 
     async def look_at_hosts(self, clients: Sequence[RegisterClient]) -> None:
-        """Take over a newer register from another host."""
-        try:
+        """Take the changes of other hosts that this one lacks."""
+        with report_errors(self._report):
             sealed, key = self.file.current()
             generation, known = self.file.generation_of(sealed), key_id(key)
-            for newer in await asyncio.gather(*(self._ask(client, generation, known) for client in clients)):
-                if newer is not None:
-                    self._take_over(newer)
-        except (Refusal, OSError) as error:
-            self._report(str(error))
+            # With a history, all services know the request that also returns forks of a lower or equal generation.
+            has_history = self._credentials.keys.history is not None
+            fingerprint = compute_fingerprint(sealed) if sealed is not None and has_history else None
+            asking = [self._ask(client, generation, known, fingerprint) for client in clients]
+            for other in filter(None, await asyncio.gather(*asking)):
+                with report_errors(self._report), self._lock() as is_locked:
+                    if is_locked:
+                        self._reconciler.reconcile_with_host(other.sealed, other.key or key)
 
-    def _take_over(self, newer: NewerRegister) -> None:
-        """Use a register of another host, unless this one has got a newer one meanwhile; raises Refusal, OSError."""
-        with self._lock() as is_locked:
-            if is_locked and self.file.generation_of(newer.sealed) > self.file.generation_of(self.file.sealed):
-                self.file.put(newer.sealed, newer.key)
-                self._credentials.refresh()
+    def _announce_merge(self, merge: Merge) -> None:
+        conflicts = f"; check {', '.join(merge.conflicts[:_MAX_REPORTED_CONFLICTS])}" if merge.conflicts else ""
+        self._report(f"merged a fork of the register into generation {merge.generation}{conflicts}")
+        self._record_merge(merge)
 
-    async def _ask(self, client: RegisterClient, generation: int, known: bytes) -> NewerRegister | None:
+    async def _ask(
+        self, client: RegisterClient, generation: int, known: bytes, fingerprint: bytes | None
+    ) -> NewerRegister | None:
         try:
-            return await client.ask(generation, known)
+            return await client.ask(generation, known, fingerprint)
         except PeerUnavailable:
             return None
         except Refusal as refusal:
@@ -190,12 +203,9 @@ async def follow_other_services(
 
     while True:
         await asyncio.sleep(LOOK)
-        try:
+        # After these two errors another host was faster, whose register comes next.
+        with report_errors(report), suppress(ConflictError, UnknownSealingKey):
             is_settled = is_current(credentials.keys, own, state(), renewed, clock.now())
             # On a thread of its own, like a command: it waits for the lock and the database.
             if not is_settled and credentials.has_own_keys and await asyncio.to_thread(follow):
                 replaced()
-        except (ConflictError, UnknownSealingKey):
-            continue  # another host was faster, whose register comes next
-        except (RepositoryError, Refusal, OperatorError, OSError) as error:
-            report(str(error))

@@ -40,8 +40,9 @@ from keystead.errors import FormatError, SealError, ServiceError
 from keystead.identifiers import AccountId, OperatorId, Region, root_arn
 from keystead.primitives.digest import sha256
 from keystead.services.authentication.authenticator import AUTHENTIC, UNAVAILABLE, SigningKeys, Voucher
-from keystead.services.authentication.credentials import Credential, CredentialReader
+from keystead.services.authentication.credentials import CredentialReader
 from keystead.services.authentication.record_renewal import RecordRenewalHandler
+from keystead.services.authentication.snapshot import Credential
 
 _LONGEST_BODY: Final = 86_400_000
 """Milliseconds after which chunks of a request's body are still verified. Nothing else is granted by then."""

@@ -11,15 +11,20 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.core.audit.identity_events import HOST_USER, REGISTER, Act, acts_block
+from keystead.core.audit.identity_events import HOST_USER, REGISTER, Act, act_of_host, acts_block
 from keystead.core.audit.writing import ServiceSigner, SharedTrail
 from keystead.core.domain.state import operator_id
 from keystead.core.identities.differences import differences
+from keystead.core.identities.entry_fields import record_version
+from keystead.core.identities.history import HISTORY_LEVEL
 from keystead.core.identities.sealing_keys import StoredRegister, TrailEnd, with_trail_end
 from keystead.core.ports import AppendOnlyLog, Clock, LockedDisk, LogUsage
 from keystead.errors import NotWrittenDown, OperatorError
 from keystead.primitives.digest import sha256
 from keystead.primitives.openssh import OperatorKey
+from keystead.services.authentication.reconciling import Merge
+
+_ACT_ID_BYTES: Final = 16
 
 RESERVE_BYTES: Final = 64 * 1024 * 1024
 """Disk space that is kept for revocations: for their records, and for the identity store, which is written whole."""
@@ -41,8 +46,19 @@ def _compute_reserve(act: Act, disk_size: int) -> float:
 class IdentityTrail:
     """Writes the trail, from any thread."""
 
-    def __init__(self, lock: Callable[[], LockedDisk], log: AppendOnlyLog, key: OperatorKey, clock: Clock) -> None:
-        """``lock`` returns a new handle of the trail's directory; ``key`` is that of the service's operator."""
+    def __init__(
+        self,
+        lock: Callable[[], LockedDisk],
+        log: AppendOnlyLog,
+        key: OperatorKey,
+        clock: Clock,
+        level: Callable[[], int],
+    ) -> None:
+        """``lock`` returns a new handle of the trail's directory; ``key`` is that of the service's operator.
+
+        ``level`` returns the format level in force.
+        """
+        self._level = level
         self._lock = lock
         self._clock = clock
         self._log = log
@@ -57,6 +73,12 @@ class IdentityTrail:
                 raise NotWrittenDown(f"the last {usage.free} bytes of the disk are reserved for revocations")
             trail.record(acts_block(acts, self._clock.now()))
             trail.sign()
+
+    def add_to_history(self, before: StoredRegister, after: StoredRegister) -> StoredRegister:
+        """Return a changed register with this host's version in its history, if the format level allows one."""
+        if before.history is None and self._level() < HISTORY_LEVEL:
+            return after
+        return record_version(before, after, self.operator, self._clock.now())
 
     def end(self) -> TrailEnd | None:
         """Return how far the trail goes, None if it is empty; raises NotWrittenDown if it cannot be continued."""
@@ -149,9 +171,23 @@ class Witness:
         self._trail = trail
         self._act = act
 
-    def with_end(self, stored: StoredRegister) -> StoredRegister:
-        """Return a register that is about to be stored, with the end of the trail until now."""
-        return with_trail_end(stored, self._trail.operator, self._trail.end())
+    def complete(self, before: StoredRegister, after: StoredRegister) -> StoredRegister:
+        """Return a register that is about to be stored, with its history and the end of the trail until now."""
+        return with_trail_end(self._trail.add_to_history(before, after), self._trail.operator, self._trail.end())
+
+    def record_merge(self, merge: Merge) -> None:
+        """Write down a merge as an act of the service, if the trail can be written.
+
+        A full trail must not keep revocations from this host, and the hosts that made the changes recorded them.
+        """
+        digest = sha256(merge.sealed)
+        state = {"generation": str(merge.generation), "sha256": digest.hex(), "conflicts": ", ".join(merge.conflicts)}
+        concerned = {**differences(merge.before, merge.after)}
+        act = act_of_host(digest[:_ACT_ID_BYTES], "authentication", "merge-register", self._trail.operator)
+        with suppress(NotWrittenDown):
+            self._trail.record(
+                replace(act, concerned={REGISTER: {**concerned.pop(REGISTER, {}), **state}, **concerned})
+            )
 
     def record(self, before: StoredRegister, after: StoredRegister, sealed: bytes, generation: int) -> None:
         """Write down a change, with the digest of the new file; raises NotWrittenDown."""

@@ -30,6 +30,7 @@ class Register:
         """Load the file; raises SealError or FormatError if it was altered. The service must not start then."""
         self._file = SealedFile(disk, "key-stores", Label.KEY_STORES, randomness)
         self._codec = StrictCodec[_StoredRegister](_StoredRegister, "the register of key stores")
+        self._file.validate = self._codec.decode
         content = self._file.read()
         kept = _StoredRegister() if content is None else self._codec.decode(content)
         self._stores = {store.id: store for store in kept.stores}

@@ -15,7 +15,7 @@ NOT_COMPARED = {
     # compared part by part
     *("identities", "issuers", "policies", "keys", "policy_names", "managed"),
     # never change, or follow from others
-    *("unique_id", "created", "newest", "trail"),
+    *("unique_id", "created", "newest", "trail", "history"),
 }
 
 

@@ -4,11 +4,12 @@ from types import SimpleNamespace
 from typing import Any
 
 from keystead.core.domain.state import Permission
+from keystead.core.identities.entry_fields import record_version
 from keystead.core.identities.register import Identity, add_access_key, remove_access_key
 from keystead.errors import ConflictError, PeerUnavailable
 from keystead.identifiers import AccountId
 from keystead.persistence.sealed_file import key_files, sealed_file
-from keystead.persistence.shared_register import CREDENTIALS, SharedRegister
+from keystead.persistence.shared_register import CREDENTIALS
 from keystead.services.authentication.credentials import SealedCredentials
 from keystead.services.authentication.handover import RegisterHandover
 from keystead.services.authentication.server import FrontEndConnection
@@ -49,6 +50,8 @@ class Database:
     def __init__(self):
         self.row: tuple[int, bytes] | None = None
         self.shown: tuple[int, bytes] | None = None
+        self.has_histories = True
+        """False for format level 3."""
 
     async def fetch(self, _statement, _values=()):
         """Return the row."""
@@ -123,13 +126,15 @@ class Host:
         self.name = name
         self.disk = MemoryDisk(DICE)
         self.problems: list[str] = []
+        self.merges: list[Any] = []
         self.key_stores = person(f"{name} key stores").key
 
     def start(self):
         """Start the service on what is on the disk."""
         self.credentials = SealedCredentials(self.disk, DICE)
         self.credentials.file.publish = self._publish
-        self.sharing = RegisterSharing(self.credentials, self.disk, self.problems.append)
+        self.credentials.complete(self._add_to_history)
+        self.sharing = RegisterSharing(self.credentials, self.disk, self.problems.append, self.merges.append)
         nobody: Any = None
         handover = RegisterHandover(
             self.credentials,
@@ -142,6 +147,12 @@ class Host:
             nobody, nobody, nobody, lambda: self.domain.state, handover, SettableClock(), DICE
         )
         return self
+
+    def _add_to_history(self, stored):
+        """Add a version, as commands do from format level 4 on."""
+        if not self.database.has_histories:
+            return stored
+        return record_version(self.credentials.stored, stored, self.identity.operator, START)
 
     def _publish(self, sealed, generation):
         """Store a change in the database first, as commands do."""
@@ -164,8 +175,7 @@ class Host:
 
     async def look(self, *others):
         """Look at the database, and ask other hosts."""
-        shared = SharedRegister(self.database, CREDENTIALS, self.sharing.file, self.sharing.note_older)
-        await self.sharing.look_at_database(shared)
+        await self.sharing.look_at_database(self.database)
         await self.sharing.look_at_hosts([self.client(other) for other in others])
 
     def follow(self, domain=None, renewed=None, now=START):

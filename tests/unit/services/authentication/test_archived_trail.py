@@ -22,7 +22,7 @@ LATER = 1_000_000
 def trail(tmp_path: Path) -> Iterator[IdentityTrail]:
     """Return the trail as the running service writes it."""
     publish_format_level(HostDisk(tmp_path / "domain", public=True), NEWEST)
-    with opened_trail(tmp_path, KEY) as trail:
+    with opened_trail(tmp_path, KEY, tmp_path) as trail:
         yield trail
 
 
@@ -48,7 +48,7 @@ def test_a_part_is_finished_while_others_write(
     assert (archived.finished, archived.usage().oldest) == (0, 1)
     assert [finish(archived) for _ in range(3)] == [1, 1, 1]
     trail.record(ACT)
-    with opened_trail(tmp_path, KEY) as command:
+    with opened_trail(tmp_path, KEY, tmp_path) as command:
         command.record(ACT)
     trail.record(ACT)
     assert finish(archived) == 2

@@ -57,7 +57,7 @@ def made_with(keys, session):
 
 def stored_by(store):
     """Return all that the register contains, as whoever has a copy of the disk reads it."""
-    return vars(store)["_sealed"].load()
+    return store.stored
 
 
 def keys_of(store):

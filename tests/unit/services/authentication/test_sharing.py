@@ -13,8 +13,9 @@ from tests.unit.services.authentication.joined_services import ACCOUNT, Database
 class Hosts:
     """Three hosts that share a register, in which ben has an access key."""
 
-    def __init__(self):
+    def __init__(self, *, has_histories=True):
         self.wire, self.database, self.domain = Wire(), Database(), Domain()
+        self.database.has_histories = has_histories
         self.all = [Host(name, self.domain, self.database, self.wire) for name in "abc"]
         self.domain.have(*[one.person for one in self.all])
         first = self.all[0].start()

@@ -14,6 +14,7 @@ from keystead.core.identities.last_used import LastUses
 from keystead.core.identities.register import AccessKey
 from keystead.core.identities.sealing_keys import StoredRegister
 from keystead.core.identities.session import StsSession
+from keystead.core.identities.store_index import StoreIndex
 from keystead.core.policy.compiled import CompiledPolicy
 from keystead.core.policy.condition_keys import Values
 from keystead.core.policy.principals import Principal
@@ -65,6 +66,8 @@ class Asked(msgspec.Struct, frozen=True, kw_only=True):
     stored: StoredRegister
     """The newest register, with secrets, if the operation changes it. Otherwise that in memory, without secret access
     keys."""
+    index: StoreIndex
+    """Lookup tables of that register. Operations of AWS STS run on the thread that signs proofs, and must use these."""
     caller: Caller | None
     """None for an operation that nobody signs."""
     context: Mapping[str, Values]

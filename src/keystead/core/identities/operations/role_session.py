@@ -5,7 +5,6 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from keystead.core.identities.managed_policies import texts_in_force
 from keystead.core.identities.operations.operation import Asked, Done, TrailEvent
 from keystead.core.identities.register import Identity
 from keystead.core.identities.session import (
@@ -16,7 +15,6 @@ from keystead.core.identities.session import (
     describe_session,
     session_principal,
 )
-from keystead.core.identities.session_ends import was_ended
 from keystead.core.policy.document import PolicyKind, parse
 from keystead.core.protocols.aws_query.decoding import invalid
 from keystead.core.protocols.aws_query.rendering import Content
@@ -52,7 +50,8 @@ class RoleRequest(Protocol):
 
 def find_role(asked: Asked, arn: str) -> Identity | None:
     """Return the role if it exists and has a trust policy, without which it admits nobody."""
-    return next((one for one in asked.stored.identities if one.arn == arn and one.kind == "role" and one.trust), None)
+    found = asked.index.identities.get(arn)
+    return found if found is not None and found.kind == "role" and found.trust else None
 
 
 def open_session(asked: Asked, role: Identity, request: RoleRequest, **members: Any) -> Done:  # noqa: ANN401, members
@@ -71,7 +70,7 @@ def open_session(asked: Asked, role: Identity, request: RoleRequest, **members: 
         policies=(*_inline(request.policy), *_managed(asked, role, request.policy_arns or ())),
         **members,
     )
-    if was_ended(session, asked.stored.ended):
+    if asked.index.session_ends.was_ended(session):
         raise ServiceError(
             "ExpiredToken", "An operator has ended sessions that began when this chain did. Log in again."
         )
@@ -115,9 +114,9 @@ def _managed(asked: Asked, role: Identity, named: Iterable[PolicyDescriptorType]
     arns = [one.arn for one in named]
     if len(arns) > _MOST_MANAGED:
         raise invalid(f"At most {_MOST_MANAGED} managed policies can limit a session.")
-    texts = texts_in_force(policy for policy in asked.stored.policies if policy.account == role.account)
+    texts = asked.index.policy_texts
     for arn in arns:
-        if arn not in texts:
+        if arn is None or arn not in texts or arn.split(":")[4] != role.account:
             raise ServiceError("MalformedPolicyDocument", "One of the PolicyArns does not exist in the role's account.")
         yield texts[arn]
 

@@ -141,12 +141,14 @@ def no_such(kind: IdentityKind, name: str) -> ServiceError:
 
 def find(register: Register, account: AccountId, kind: IdentityKind, name: str) -> Identity | None:
     """Return the user or role with this name; None if there is none."""
-    return next((one for one in register if one.name == (account, kind.word, name)), None)
+    candidates = [identity for identity in register if identity.arn.endswith(name)]  # faster than splitting each ARN
+    return next((one for one in candidates if one.name == (account, kind.word, name)), None)
 
 
 def of_kind(asked: Asked, kind: IdentityKind) -> list[Identity]:
     """Return all users or all roles of the caller's account."""
-    return [one for one in asked.stored.identities if one.name[:2] == (asked.signer.account, kind.word)]
+    prefix = arn_below(asked.signer.account, kind.word, "/", "")
+    return [identity for identity in asked.stored.identities if identity.arn.startswith(prefix)]
 
 
 def conditions_of(identity: Identity) -> dict[str, Values]:
@@ -179,7 +181,7 @@ def new_identity(kind: IdentityKind, asked: Asked, request: Any) -> Identity:  #
 
 def require_free_name(kind: IdentityKind, others: list[Identity], name: str) -> None:
     """Raise ServiceError EntityAlreadyExists if a user or role has this name, on whatever path and in whatever case."""
-    if name.lower() in {one.name[2].lower() for one in others}:
+    if name.lower() in {name_in(identity.arn).lower() for identity in others}:
         raise ServiceError("EntityAlreadyExists", f"{kind.noun} with name {name} already exists.")
 
 

@@ -1,0 +1,82 @@
+"""Splits identities, managed policies and issuers into the fields that a history names and a merge compares."""
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, TypeAlias
+
+from msgspec.structs import asdict, replace
+
+from keystead.core.identities.history import FieldPath, History, add_version
+from keystead.core.identities.issuers import Issuer
+from keystead.core.identities.managed_policies import ManagedPolicy
+from keystead.core.identities.register import Identity
+from keystead.core.identities.sealing_keys import StoredRegister
+from keystead.identifiers import OperatorId
+
+Entry: TypeAlias = Identity | ManagedPolicy | Issuer
+Fields: TypeAlias = dict[tuple[str, str], Any]
+"""Values by field and item. The item is empty for a field that is compared as a whole."""
+_ISSUER_PREFIX: Final = "issuer:"
+
+
+def index_entries(stored: StoredRegister) -> dict[str, Entry]:
+    """Return all identities, managed policies and issuers by their ids in a history."""
+    return {
+        **{identity.unique_id: identity for identity in stored.identities},
+        **{policy.unique_id: policy for policy in stored.policies},
+        **{_ISSUER_PREFIX + issuer.name: issuer for issuer in stored.issuers},
+    }
+
+
+def split_entry(entry: Entry) -> Fields:
+    """Return the fields of an entry."""
+    whole = asdict(entry)
+    collections: dict[str, Mapping[str, object]] = {}
+    if isinstance(entry, ManagedPolicy):
+        whole["versions"] = (entry.versions, whole.pop("default"), whole.pop("newest"))
+        collections["tags"] = whole.pop("tags")
+    elif isinstance(entry, Identity):
+        del whole["policies"], whole["policy_names"]
+        collections["tags"] = whole.pop("tags")
+        collections["keys"] = {key.id: key for key in whole.pop("keys")}
+        collections["managed"] = {arn: arn for arn in whole.pop("managed")}
+        if entry.kind == "root":  # an account without any policy is unrestricted, so they count together
+            whole["policies"] = entry.policies
+        else:
+            collections["inline"] = entry.inline
+    items = {(name, item): value for name, values in collections.items() for item, value in values.items()}
+    return {(name, ""): value for name, value in whole.items()} | items
+
+
+def assemble_entry(template: Entry, fields: Fields) -> Entry:
+    """Return an entry of the same type as ``template`` with these fields; the inverse of ``split_entry``."""
+
+    def collect(collection: str) -> dict[str, Any]:
+        return {item: value for (name, item), value in fields.items() if name == collection and item}
+
+    whole = {name: value for (name, item), value in fields.items() if not item}
+    if isinstance(template, ManagedPolicy):
+        whole["versions"], whole["default"], whole["newest"] = whole["versions"]
+        whole["tags"] = collect("tags")
+    elif isinstance(template, Identity):
+        whole |= {"tags": collect("tags"), "keys": tuple(collect("keys").values()), "managed": (*collect("managed"),)}
+        inline = collect("inline")
+        whole |= {"policies": whole.get("policies", tuple(inline.values())), "policy_names": tuple(inline)}
+    return replace(template, **whole)
+
+
+def record_version(before: StoredRegister, after: StoredRegister, writer: OperatorId, now: int) -> StoredRegister:
+    """Return ``after`` with the history of ``before`` and a version for the change between them."""
+    changed = _find_changed_fields(index_entries(before), index_entries(after))
+    return replace(after, history=add_version(before.history or History(), writer, now, changed))
+
+
+def _find_changed_fields(before: Mapping[str, Entry], after: Mapping[str, Entry]) -> Iterator[FieldPath]:
+    for entry_id in before.keys() ^ after.keys():
+        yield entry_id, "", ""
+    for entry_id, new in after.items():
+        old = before.get(entry_id, new)
+        if old is not new and old != new:
+            old_fields, new_fields = split_entry(old), split_entry(new)
+            for field in old_fields | new_fields:
+                if old_fields.get(field) != new_fields.get(field):
+                    yield entry_id, *field

@@ -1,0 +1,101 @@
+"""The predecessors of a version of the identity store, and what each one changed (``spec/register.md``, section 6).
+
+Two hosts can continue from the same version if the database loses a commit. Comparing their histories shows such a
+fork, and which side changed what.
+"""
+
+from collections.abc import Iterable
+from typing import Final, TypeAlias
+
+import msgspec
+
+from keystead.core.encoding import Milliseconds, OperatorIdField
+from keystead.identifiers import OperatorId
+
+HISTORY_LEVEL: Final = 4
+"""Format level from which the identity store has a history."""
+MAX_HISTORY_ITEMS: Final = 1_000
+"""Limit for the versions in a history and their changed fields, together."""
+
+FieldPath: TypeAlias = tuple[str, str, str]
+"""Id of an entry, name of a field, and item in that field. Without a field, the entry was created or deleted."""
+
+
+class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """One change of the identity store."""
+
+    writer: OperatorIdField
+    time: Milliseconds
+    """Increases with each version of one writer, even if its clock does not."""
+    changed: tuple[FieldPath, ...]
+
+
+class History(msgspec.Struct, frozen=True, array_like=True):
+    """A version of the identity store and all of its predecessors."""
+
+    versions: tuple[Version, ...] = ()
+    """The recent ones, sorted by time and writer."""
+    compacted: tuple[tuple[OperatorIdField, Milliseconds], ...] = ()
+    """For each writer, the time of its latest version that is no longer listed."""
+
+
+class ChangedFields(msgspec.Struct, frozen=True):
+    """The fields that one side of a fork changed."""
+
+    paths: frozenset[FieldPath] = frozenset()
+    is_unknown: bool = False
+    """Whether the history does not reach back to the fork, so that any field may have changed."""
+
+    def __contains__(self, path: FieldPath) -> bool:
+        return self.is_unknown or path in self.paths or (path[0], "", "") in self.paths
+
+
+def add_version(history: History, writer: OperatorId, now: int, changed: Iterable[FieldPath]) -> History:
+    """Return the history of the next version."""
+    earlier = [version.time for version in history.versions if version.writer == writer]
+    time = max(now, max(earlier, default=dict(history.compacted).get(writer, 0)) + 1)
+    return _compact([*history.versions, Version(writer, time, tuple(sorted(changed)))], dict(history.compacted))
+
+
+def join_histories(first: History, second: History) -> History:
+    """Return the history that includes the versions of both."""
+    compacted = dict(sorted([*first.compacted, *second.compacted]))  # the later time of a writer comes last
+    listed = {*first.versions, *second.versions}
+    return _compact([version for version in listed if version.time > compacted.get(version.writer, -1)], compacted)
+
+
+def includes(history: History, other: History) -> bool:
+    """Whether ``history`` has every version of ``other``."""
+    return not _find_missing_versions(other, history) and not _lacks_compacted_version(other, history)
+
+
+def find_own_changes(history: History, other: History) -> ChangedFields:
+    """Return the fields that were changed by the versions of ``history`` which ``other`` lacks."""
+    paths = frozenset([path for version in _find_missing_versions(history, other) for path in version.changed])
+    return ChangedFields(paths, _lacks_compacted_version(history, other))
+
+
+def _find_missing_versions(source: History, target: History) -> list[Version]:
+    listed, compacted = set(target.versions), dict(target.compacted)
+    return [
+        version
+        for version in source.versions
+        if version not in listed and version.time > compacted.get(version.writer, -1)
+    ]
+
+
+def _lacks_compacted_version(source: History, target: History) -> bool:
+    listed, compacted = {(version.writer, version.time) for version in target.versions}, dict(target.compacted)
+    return any((writer, time) not in listed and time > compacted.get(writer, -1) for writer, time in source.compacted)
+
+
+def _compact(versions: list[Version], compacted: dict[OperatorId, int]) -> History:
+    """Drop the oldest versions until the history is within its limit."""
+    versions.sort(key=lambda version: (version.time, version.writer, version.changed))
+    excess, dropped = sum([1 + len(version.changed) for version in versions]) - MAX_HISTORY_ITEMS, 0
+    while excess > 0:
+        oldest = versions[dropped]
+        compacted[oldest.writer] = oldest.time
+        excess -= 1 + len(oldest.changed)
+        dropped += 1
+    return History(tuple(versions[dropped:]), tuple(sorted(compacted.items())))

@@ -1,0 +1,62 @@
+"""Merges the sealing keys of both sides of a forked identity store (``spec/register.md``, section 6)."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from msgspec.structs import replace
+
+from keystead.core.identities.sealing_keys import SealingKey, SealingKeys
+from keystead.primitives.labels import Label
+from keystead.primitives.sealing import derive
+
+_KEY_BYTES: Final = 32
+
+
+def derive_merged_key(first: bytes, second: bytes) -> bytearray:
+    """Return a key that every host computes alike, and that a host which knows only one of the two cannot compute."""
+    merged = bytearray(_KEY_BYTES)
+    derive(b"".join(sorted((first, second))), Label.MERGED_KEY, b"", merged)
+    return merged
+
+
+def merge_data_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
+    """Return all keys of both sides, because buckets or key stores may be sealed under any of them."""
+    keys = _unite(first, second)
+    if not first or not second or _is_ahead(first, second) or _is_ahead(second, first):
+        return keys
+    newest = _derive_newest(first[0], second[0])
+    return (newest, *[replace(key, closed=key.closed or newest.made or 1) for key in keys])
+
+
+def merge_session_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
+    """Return the keys of sessions without those that either side dropped, which may have been to end all sessions."""
+    shared = _collect_ids(first) & _collect_ids(second)
+    keys = _unite(first, second)
+    if _is_ahead(first, second) or _is_ahead(second, first):
+        last_shared = min(first[0].generation, second[0].generation)
+        return tuple([key for key in keys if key.generation > last_shared or (key.generation, key.secret) in shared])
+    return (_derive_newest(first[0], second[0]), *[key for key in keys if (key.generation, key.secret) in shared])
+
+
+def _is_ahead(keys: SealingKeys, other: SealingKeys) -> bool:
+    """Whether ``keys`` has the newest key of ``other``, so that its own newest one is the same or replaced it."""
+    return (other[0].generation, other[0].secret) in _collect_ids(keys)
+
+
+def _collect_ids(keys: Iterable[SealingKey]) -> set[tuple[int, bytes]]:
+    return {(key.generation, key.secret) for key in keys}
+
+
+def _unite(first: SealingKeys, second: SealingKeys) -> SealingKeys:
+    """Return each key once, newest first. A key that either side closed is closed."""
+    united: dict[tuple[int, bytes], SealingKey] = {}
+    for key in (*first, *second):
+        known = united.get((key.generation, key.secret), key)
+        closed = min(filter(None, (key.closed, known.closed)), default=0)
+        united[key.generation, key.secret] = replace(key, closed=closed, made=max(key.made, known.made))
+    return tuple([united[key_id] for key_id in sorted(united, reverse=True)])
+
+
+def _derive_newest(first: SealingKey, second: SealingKey) -> SealingKey:
+    secret = bytes(derive_merged_key(first.secret, second.secret))
+    return SealingKey(max(first.generation, second.generation) + 1, secret, made=max(first.made, second.made))

@@ -1,0 +1,238 @@
+"""Decides what to do with another host's identity store, and merges forks (``spec/register.md``, section 6).
+
+A field that only one side of a fork changed gets that side's value. If both may have changed it, the result is the more
+restrictive one, so every revocation survives. The result does not depend on which host computes it.
+"""
+
+from collections.abc import Iterable, Mapping
+from enum import Enum, auto
+from typing import Any, Final, NamedTuple
+
+import msgspec
+from msgspec.structs import astuple, replace
+
+from keystead.core.identities.entry_fields import Entry, Fields, assemble_entry, index_entries, split_entry
+from keystead.core.identities.history import ChangedFields, History, find_own_changes, includes, join_histories
+from keystead.core.identities.issuers import Issuer
+from keystead.core.identities.key_merging import merge_data_keys, merge_session_keys
+from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersion, texts_in_force
+from keystead.core.identities.policy_intersection import DENY_ALL, intersect_policies
+from keystead.core.identities.register import Identity
+from keystead.core.identities.sealing_keys import StoredRegister
+from keystead.core.identities.session_ends import EndedSessions
+
+_ISSUER_TRUST_FIELDS: Final = frozenset({"url", "subject", "is_fetched"})
+"""Fields of an issuer that decide whose tokens count, and of which no value is more restrictive than another."""
+_MAX_POLICY_NAME_CHARACTERS: Final = 128
+_NO_EFFECT: Final = '{"Statement":{"Effect":"Deny","NotAction":"*","Resource":"*"}}'
+"""A policy that neither allows nor denies anything."""
+
+
+class Reconciliation(Enum):
+    """What a host does with another version of the identity store."""
+
+    KEEP = auto()
+    ADOPT = auto()
+    MERGE = auto()
+    EITHER = auto()
+    """Both have the same changes and the same generation."""
+
+
+class MergeResult(NamedTuple):
+    """A merged identity store."""
+
+    stored: StoredRegister
+    conflicts: tuple[str, ...]
+    """ARNs and names of issuers for which a change of either side may be lost."""
+
+
+def choose_reconciliation(
+    own: StoredRegister, own_generation: int, other: StoredRegister, other_generation: int
+) -> Reconciliation:
+    """Compare this host's identity store with another one."""
+    if own.history is not None and other.history is not None:
+        has_other, is_in_other = includes(own.history, other.history), includes(other.history, own.history)
+    else:
+        # Only generations can be compared, and that a history never disappears.
+        has_other = other.history is None and (own_generation > other_generation or own == other)
+        is_in_other = own.history is None and (other_generation > own_generation or own == other)
+    if is_in_other and other_generation > own_generation:
+        return Reconciliation.ADOPT
+    if has_other and own_generation > other_generation:
+        return Reconciliation.KEEP
+    return Reconciliation.EITHER if has_other and is_in_other else Reconciliation.MERGE
+
+
+def merge_stores(first: StoredRegister, second: StoredRegister) -> MergeResult:
+    """Merge both sides of a fork."""
+    first, second = sorted((first, second), key=msgspec.msgpack.encode)  # so that all hosts break ties alike
+    merger = _EntryMerger(_Side.compare(first, second), _Side.compare(second, first))
+    entries = merger.merge_entries()
+    policies = merger.merge_policies_by_arn([entry for entry in entries if isinstance(entry, ManagedPolicy)])
+    identities = merger.select_identities([entry for entry in entries if isinstance(entry, Identity)])
+    ended = dict(sorted([astuple(entry) for entry in (*first.ended, *second.ended)]))
+    # The lower generation keeps former keys of buckets for longer.
+    storage = {entry.operator: entry for entry in sorted((*first.storage, *second.storage), key=astuple, reverse=True)}
+    trail = {end.operator: end for end in sorted((*first.trail, *second.trail), key=astuple)}
+    has_history = first.history is not None or second.history is not None
+    stored = StoredRegister(
+        identities=tuple([merger.keep_denials(identity, policies) for identity in identities]),
+        session_keys=merge_session_keys(first.session_keys, second.session_keys),
+        bucket_keys=merge_data_keys(first.bucket_keys, second.bucket_keys),
+        holders=max(first.holders, second.holders, key=astuple),
+        storage=tuple(sorted(storage.values(), key=astuple)),
+        key_store_keys=merge_data_keys(first.key_store_keys, second.key_store_keys),
+        policies=tuple(policies.values()),
+        trail=tuple(trail.values()),
+        ended=tuple([EndedSessions(name, before) for name, before in ended.items()]),
+        issuers=tuple(sorted([entry for entry in entries if isinstance(entry, Issuer)], key=lambda entry: entry.name)),
+        history=join_histories(first.history or History(), second.history or History()) if has_history else None,
+    )
+    return MergeResult(stored, tuple(sorted(merger.conflicts)))
+
+
+class _Side(NamedTuple):
+    """One side of a fork."""
+
+    entries: Mapping[str, Entry]
+    changed: ChangedFields
+    policy_texts: Mapping[str, str]
+
+    @classmethod
+    def compare(cls, stored: StoredRegister, other: StoredRegister) -> "_Side":
+        changed = ChangedFields(is_unknown=True)
+        if stored.history is not None and other.history is not None:
+            changed = find_own_changes(stored.history, other.history)
+        return cls(index_entries(stored), changed, texts_in_force(stored.policies))
+
+    def find_policy_text(self, text_or_arn: str) -> str:
+        return self.policy_texts.get(text_or_arn, DENY_ALL) if text_or_arn.startswith("arn:") else text_or_arn
+
+
+class _EntryMerger:
+    """Merges identities, managed policies and issuers, and collects the conflicts."""
+
+    def __init__(self, first: _Side, second: _Side) -> None:
+        self._first = first
+        self._second = second
+        self.conflicts: set[str] = set()
+
+    def merge_entries(self) -> list[Entry]:
+        """Return the entries that survive, in their order."""
+        merged: list[Entry | None] = []
+        for entry_id, entry in {**self._first.entries, **self._second.entries}.items():
+            first, second = self._first.entries.get(entry_id), self._second.entries.get(entry_id)
+            if first is not None and second is not None:
+                merged.append(first if first == second else self._merge_fields(entry_id, first, second))
+            elif (author := self._find_author(entry_id, "", "")) is not None:
+                merged.append(author.entries.get(entry_id))
+            else:
+                self.conflicts.add(_name_entry(entry))
+        return [entry for entry in merged if entry is not None]
+
+    def merge_policies_by_arn(self, policies: Iterable[ManagedPolicy]) -> dict[str, ManagedPolicy]:
+        """Return one policy for each ARN. Both sides may have created it, and attached it with their own text."""
+        by_arn: dict[str, ManagedPolicy] = {}
+        for policy in policies:
+            twin = by_arn.setdefault(policy.arn, policy)
+            if twin is not policy:
+                self.conflicts.add(policy.arn)
+                by_arn[policy.arn] = _intersect_managed_policies(twin, policy)
+        return by_arn
+
+    def select_identities(self, identities: list[Identity]) -> list[Identity]:
+        """Return the identities without second uses of a name, and without those that lost their account's policies."""
+        surviving = {identity.unique_id for identity in identities}
+        unguarded_accounts = {
+            entry.account
+            for entry_id, entry in (*self._first.entries.items(), *self._second.entries.items())
+            if entry_id not in surviving and isinstance(entry, Identity) and entry.kind == "root" and entry.policies
+        }
+        by_name = {
+            identity.name: identity
+            for identity in sorted(identities, key=lambda entry: (self._is_on_both_sides(entry), entry.created))
+            if identity.account not in unguarded_accounts
+        }
+        kept = {identity.unique_id for identity in by_name.values()}
+        self.conflicts |= {identity.arn for identity in identities if identity.unique_id not in kept}
+        return [identity for identity in identities if identity.unique_id in kept]
+
+    def keep_denials(self, identity: Identity, policies: Mapping[str, ManagedPolicy]) -> Identity:
+        """Return an identity without attachments that are in doubt, and with their Deny statements inline."""
+        denials: dict[str, str] = {}
+        for side in (self._first, self._second):
+            before = side.entries.get(identity.unique_id)
+            for arn in before.managed if isinstance(before, Identity) else ():
+                is_attached = arn in identity.managed
+                is_settled = self._find_author(identity.unique_id, "managed", arn) is not None
+                if (arn not in policies) if is_attached else not is_settled:
+                    name = f"merged-{arn.rpartition('/')[2]}"[:_MAX_POLICY_NAME_CHARACTERS]
+                    earlier = denials.get(name) or identity.inline.get(name, "")
+                    denials[name] = intersect_policies([side.find_policy_text(arn), earlier], [])
+        if not denials:
+            return identity
+        self.conflicts.add(identity.arn)
+        inline = identity.inline | {name: text for name, text in denials.items() if text}
+        managed = tuple([arn for arn in identity.managed if arn in policies])
+        return replace(identity, policies=tuple(inline.values()), policy_names=tuple(inline), managed=managed)
+
+    def _find_author(self, entry_id: str, field: str, item: str) -> _Side | None:
+        """Return the side that alone changed a field; None if that is unknown."""
+        authors = [side for side in (self._first, self._second) if (entry_id, field, item) in side.changed]
+        return authors[0] if len(authors) == 1 else None
+
+    def _is_on_both_sides(self, identity: Identity) -> bool:
+        return identity.unique_id in self._first.entries and identity.unique_id in self._second.entries
+
+    def _merge_fields(self, entry_id: str, first: Entry, second: Entry) -> Entry | None:
+        first_fields, second_fields = split_entry(first), split_entry(second)
+        merged: Fields = {}
+        for field in first_fields | second_fields:
+            first_value, second_value = first_fields.get(field), second_fields.get(field)
+            author = self._find_author(entry_id, *field)
+            if first_value == second_value or author is not None:
+                merged[field] = first_value if author is self._first else second_value
+                continue
+            self.conflicts.add(_name_entry(first))
+            if isinstance(first, Issuer) and field[0] in _ISSUER_TRUST_FIELDS:
+                return None
+            if isinstance(first, ManagedPolicy) and isinstance(second, ManagedPolicy) and field[0] == "versions":
+                merged[field] = split_entry(_intersect_managed_policies(first, second))[field]
+            else:
+                merged[field] = self._restrict(field, first_value, second_value)
+        return assemble_entry(first, {field: value for field, value in merged.items() if value is not None})
+
+    def _restrict(self, field: tuple[str, str], first: Any, second: Any) -> object:  # noqa: ANN401, C901, PLR0911 - by field
+        """Return the more restrictive combination of two different values; None stands for an absent item."""
+        match field:
+            case "inline", _:
+                return intersect_policies([first or ""], [second or ""]) or None
+            case "trust", _:
+                return intersect_policies([first], [second])
+            case (("policies" | "boundary"), _) if not (first and second):
+                return first or second
+            case "policies", _:
+                return (intersect_policies(first, second) or DENY_ALL,)
+            case "boundary", _:
+                texts = [self._first.find_policy_text(first)], [self._second.find_policy_text(second)]
+                return intersect_policies(*texts) or DENY_ALL
+            case (("keys" | "audiences"), ""):  # of an issuer
+                return tuple([value for value in first if value in second])
+            case "keys", _ if first is not None and second is not None:
+                return replace(first, active=first.active and second.active)
+            case _, "":
+                return min(first, second)
+            case _:
+                return None
+
+
+def _intersect_managed_policies(first: ManagedPolicy, second: ManagedPolicy) -> ManagedPolicy:
+    """Return ``first`` with a single, new version that permits nothing which either default version forbids."""
+    number = max(first.newest, second.newest) + 1
+    created = max(version.created for version in (*first.versions, *second.versions))
+    text = first.text if first.text == second.text else intersect_policies([first.text], [second.text]) or _NO_EFFECT
+    return replace(first, versions=(PolicyVersion(number, text, created),), default=number, newest=number)
+
+
+def _name_entry(entry: Entry) -> str:
+    return entry.name if isinstance(entry, Issuer) else entry.arn

@@ -1,0 +1,21 @@
+"""Keeps the background tasks of the authentication service running, whatever their input is."""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from keystead.errors import KeysteadError
+
+
+@contextmanager
+def report_errors(report: Callable[[str], object]) -> Iterator[None]:
+    """Report any error of the block instead of raising it.
+
+    An exception in a background task would end the service, and with it all use of keys. If an identity provider or
+    another host caused it, the same would happen after each restart.
+    """
+    try:
+        yield
+    except (KeysteadError, OSError) as error:
+        report(str(error))
+    except Exception as error:  # noqa: BLE001 - only its type is reported, because its message may contain a secret
+        report(f"unexpected {type(error).__name__}")

@@ -1,0 +1,79 @@
+"""Adopts or merges an identity store from the database or from another host (``spec/register.md``, section 6)."""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from keystead.core.identities.key_merging import derive_merged_key
+from keystead.core.identities.merging import Reconciliation, choose_reconciliation, merge_stores
+from keystead.core.identities.sealing_keys import StoredRegister
+from keystead.errors import FormatError
+from keystead.persistence.database import Database
+from keystead.persistence.sealed_file import MAX_GENERATION, key_id, names_key
+from keystead.persistence.shared_register import CREDENTIALS, SharedRegister
+from keystead.primitives.secret import Secret
+from keystead.services.authentication.credentials import SealedCredentials
+
+
+class Merge(NamedTuple):
+    """A merge that is about to be stored."""
+
+    before: StoredRegister
+    after: StoredRegister
+    sealed: bytes
+    generation: int
+    conflicts: tuple[str, ...]
+
+
+class StoreReconciler:
+    """Brings other hosts' changes into this host's identity store, whose directory the caller must lock."""
+
+    def __init__(self, credentials: SealedCredentials, announce_merge: Callable[[Merge], None]) -> None:
+        """``announce_merge`` is called before each merge is stored."""
+        self._credentials = credentials
+        self._announce_merge = announce_merge
+
+    def connect(self, database: Database, went_back: Callable[[], None] = lambda: None) -> SharedRegister:
+        """Return the store's row in a database; ``went_back`` is called if the row lacks changes of this host."""
+        return SharedRegister(database, CREDENTIALS, self._credentials.file, went_back, self._reconcile_with_database)
+
+    def reconcile_with_host(self, sealed: bytes, key: Secret | None) -> None:
+        """Take the changes of another host, which gives the ``key`` if it is another one; raises Refusal, OSError."""
+        self._reconcile(sealed, key, prefers_other=False)
+
+    def _reconcile_with_database(self, sealed: bytes) -> None:
+        self._reconcile(sealed, None, prefers_other=True)
+
+    def _reconcile(self, sealed: bytes, given_key: Secret | None, *, prefers_other: bool) -> None:
+        credentials, file = self._credentials, self._credentials.file
+        own_sealed, own_key = file.current()
+        other_key = given_key or file.key_of(sealed)
+        # Nothing is written before this succeeds: a store that does not load would keep the service from starting.
+        other, own = credentials.opened(sealed, other_key), credentials.stored
+        own_generation, other_generation = file.generation_of(own_sealed), file.generation_of(sealed)
+        if other_generation + 1 >= MAX_GENERATION:
+            raise FormatError(f"the register of another host has the generation {other_generation}, which is too high")
+        has_same_key = key_id(own_key) == key_id(other_key)
+        choice = choose_reconciliation(own, own_generation, other, other_generation)
+        if choice is Reconciliation.EITHER and has_same_key:
+            choice = Reconciliation.ADOPT if prefers_other else Reconciliation.KEEP
+        if choice is Reconciliation.ADOPT and (has_same_key or names_key(sealed)):
+            file.put(sealed, None if has_same_key else other_key)
+        elif choice is not Reconciliation.KEEP:
+            new_key = None if has_same_key else _derive_file_key(own_key, other_key)
+            self._merge(own, other, max(own_generation, other_generation) + 1, new_key)
+        credentials.refresh()
+
+    def _merge(self, own: StoredRegister, other: StoredRegister, generation: int, new_key: Secret | None) -> None:
+        try:
+            merged = merge_stores(own, other)
+        except (ValueError, LookupError, TypeError) as error:
+            raise FormatError(f"the register of another host cannot be merged: {type(error).__name__}") from None
+        sealed = self._credentials.seal(merged.stored, generation, new_key)
+        after = self._credentials.opened(sealed, new_key)
+        self._announce_merge(Merge(own, after, sealed, generation, merged.conflicts))
+        # On this host first, unlike a change: the revocations must hold even if the database stays away.
+        self._credentials.file.put(sealed, new_key)
+
+
+def _derive_file_key(first: Secret, second: Secret) -> Secret:
+    return Secret.from_buffer(derive_merged_key(bytes(first.view), bytes(second.view)))

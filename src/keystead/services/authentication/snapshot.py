@@ -1,0 +1,130 @@
+"""The credentials of one version of the identity store.
+
+A worker thread builds a snapshot, and the thread that signs proofs only looks things up in it. Every cache of
+credentials is part of a snapshot, so no cached answer outlives the version that it came from.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.core.identities.managed_policies import resolved
+from keystead.core.identities.register import AccessKey, Identity
+from keystead.core.identities.sealing_keys import StoredRegister
+from keystead.core.identities.session import StsSession, attached_claims, is_usable, request_context, session_principal
+from keystead.core.identities.store_index import StoreIndex
+from keystead.core.protocols.proof import AttachedClaims
+from keystead.errors import FormatError, SealError
+from keystead.identifiers import AccountId, PrincipalArn
+from keystead.primitives.digest import Mac
+from keystead.primitives.secret import Secret
+from keystead.services.authentication.session_tokens import open_session
+
+_MAX_CACHED_CREDENTIALS: Final = 4_096
+"""For long-term access keys, and again for sessions."""
+
+
+class AccessKeyHolder(msgspec.Struct, frozen=True, eq=False):
+    """The holder of an access key, as proofs describe it. Compared by identity, which is fast."""
+
+    principal: PrincipalArn
+    account: AccountId
+    attached: AttachedClaims | None
+    context: Mapping[str, str]
+    """Policy condition keys that depend on the credential."""
+    account_policies: tuple[str, ...]
+    default_key: str = ""
+    """Its own default key, or else that of its account."""
+
+
+class Credential(msgspec.Struct, frozen=True, kw_only=True):
+    """An access key and its holder. ``repr`` does not show the secret."""
+
+    access_key_id: str
+    secret: Secret
+    """The secret access key, ASCII; empty for an asymmetric access key."""
+    holder: AccessKeyHolder
+    public: bytes = b""
+    """The public key of an asymmetric access key; else empty."""
+    second_factor: int | None = None
+    """Time of multi-factor authentication, in milliseconds since the epoch; None without it."""
+    begins: int = 0
+    """Milliseconds since the epoch; 0 for long-term credentials."""
+    expires: int | None = None
+    """Milliseconds since the epoch; None for long-term credentials."""
+    session: StsSession | None = None
+    """The session, without its secret; None for long-term credentials."""
+    signing_keys: dict[bytes, Mac] = {}
+    """Cache of the keys that are derived from ``secret``, by credential scope."""
+
+
+class CredentialSnapshot:
+    """Looks up access keys and sessions in constant time, on any thread."""
+
+    def __init__(self, sealed: bytes | None, stored: StoredRegister, previous: StoreIndex | None = None) -> None:
+        """``stored`` is the content of the file ``sealed``, which is None before the first change."""
+        self.sealed: Final = sealed
+        self.stored: Final = stored
+        self.index: Final = StoreIndex(stored, previous)
+        self.keys: Final = replace(stored, identities=())
+        """All that the store contains beside identities."""
+        self._owners = {key.id: identity for identity in stored.identities for key in identity.keys if key.active}
+        self._long_term: dict[str, Credential] = {}
+        self._sessions: dict[bytes, Credential] = {}
+
+    def find(self, access_key_id: str, session_token: bytes | None) -> Credential | None:
+        """Return the credential; None if the access key is unknown or does not belong to the session."""
+        if session_token is None:
+            return self._long_term.get(access_key_id) or self._load_access_key(access_key_id)
+        found = self._sessions.get(session_token) or self._open_session(session_token)
+        return found if found is not None and found.access_key_id == access_key_id else None
+
+    def account_policies(self, account: AccountId) -> tuple[str, ...]:
+        """Return the policies that limit all principals of an account, as JSON."""
+        root = self.index.root_users.get(account)
+        return () if root is None else resolved(root, self.index.policy_texts).policies
+
+    def _load_access_key(self, access_key_id: str) -> Credential | None:
+        identity = self._owners.get(access_key_id)
+        if identity is None:
+            return None
+        key = next(key for key in identity.keys if key.id == access_key_id)
+        if len(self._long_term) >= _MAX_CACHED_CREDENTIALS:
+            self._long_term.clear()
+        credential = replace(self._build_credential(key, identity), public=key.public)
+        return self._long_term.setdefault(access_key_id, credential)
+
+    def _open_session(self, token: bytes) -> Credential | None:
+        try:
+            session, key = open_session(token, self.stored.session_keys)
+        except (FormatError, SealError):
+            return None
+        identity = self.index.identities.get(session.arn)
+        if identity is None or identity.unique_id != session.unique_id or not is_usable(session, identity, key.closed):
+            return None
+        if self.index.session_ends.has_ended(session):
+            return None
+        if len(self._sessions) >= _MAX_CACHED_CREDENTIALS:
+            self._sessions.clear()
+        return self._sessions.setdefault(token, self._build_credential(session.key, identity, session))
+
+    def _build_credential(self, key: AccessKey, identity: Identity, session: StsSession | None = None) -> Credential:
+        identity, root = resolved(identity, self.index.policy_texts), self.index.root_users.get(identity.account)
+        return Credential(
+            access_key_id=key.id,
+            secret=Secret.from_buffer(bytearray(key.secret)),
+            holder=AccessKeyHolder(
+                session_principal(identity, session),
+                identity.account,
+                attached_claims(identity, session),
+                request_context(identity, session),
+                self.account_policies(identity.account),
+                identity.default_key or ("" if root is None else root.default_key),
+            ),
+            second_factor=session.issued if session is not None and session.second_factor else None,
+            begins=0 if session is None else session.issued,
+            expires=None if session is None else session.expires,
+            session=None if session is None else replace(session, key=replace(session.key, secret=b"")),
+        )

@@ -1,0 +1,145 @@
+"""A merge of two identity stores permits nothing that either of them forbids."""
+
+import json
+
+import pytest
+from msgspec.structs import replace
+
+from keystead.core.identities.entry_fields import record_version
+from keystead.core.identities.issuers import Issuer, IssuerKey
+from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersion
+from keystead.core.identities.merging import merge_stores
+from keystead.core.identities.register import Identity, LongTermKey
+from keystead.core.identities.sealing_keys import SealingKey, StoredRegister
+from keystead.core.identities.session_ends import EndedSessions
+from keystead.core.policy.document import PolicyKind, parse
+from keystead.identifiers import OperatorId
+
+IAM = "arn:aws:iam::111122223333:"
+
+
+def write_policy(*effects_and_actions):
+    statements = [
+        {"Sid": f"S{index}", "Effect": text.split()[0], "Action": text.split()[1], "Resource": "*"}
+        for index, text in enumerate(effects_and_actions)
+    ]
+    return json.dumps({"Version": "2012-10-17", "Statement": statements}, separators=(",", ":"))
+
+
+def read_policy(text):
+    parse(text, PolicyKind.IDENTITY)
+    return {f"{statement['Effect']} {statement['Action']}" for statement in json.loads(text)["Statement"]}
+
+
+BROAD = write_policy("Allow kms:Encrypt", "Allow kms:Decrypt", "Allow kms:Sign")
+NARROWED = write_policy("Allow kms:Encrypt", "Allow kms:Sign")
+GUARDED = write_policy("Allow kms:Encrypt", "Allow kms:Decrypt", "Deny kms:CreateGrant")
+INTERSECTION = {"Allow kms:Encrypt", "Deny kms:CreateGrant"}
+ROOT = Identity(f"{IAM}root", "111122223333")
+POLICY = ManagedPolicy(f"{IAM}policy/use", "ANPAUSE", (PolicyVersion(1, GUARDED, 1),), 1, 1)
+KEY = LongTermKey("AKIAADA", b"secret")
+ADA = Identity(f"{IAM}user/ada", "AIDAADA", (BROAD,), policy_names=("use",), keys=(KEY,), managed=(POLICY.arn,))
+ISSUER_KEYS = tuple(IssuerKey(name, "RS256", name.encode()) for name in "123")
+ISSUER = Issuer(name="login", url="https://login", audiences=("keys",), keys=ISSUER_KEYS)
+SEALING_KEYS = (SealingKey(1, bytes(32)),)
+EMPTY = StoredRegister((), SEALING_KEYS, SEALING_KEYS)
+BASE = record_version(
+    EMPTY, replace(EMPTY, identities=(ROOT, ADA), policies=(POLICY,), issuers=(ISSUER,)), OperatorId(bytes(16)), 1
+)
+
+
+def change_ada(**fields):
+    return {"identities": (ROOT, replace(ADA, **fields))}
+
+
+def merge(first, second):
+    """Return the merge of two changes of the same store, which must not depend on their order."""
+    sides = [
+        record_version(BASE, replace(BASE, **change), OperatorId(bytes([host]) * 16), 2)
+        for host, change in enumerate((first, second), 1)
+    ]
+    assert merge_stores(*sides) == merge_stores(*reversed(sides))
+    return merge_stores(*sides)
+
+
+def test_every_field_of_the_store_is_merged():
+    """A new field has to be handled in ``merge_stores``, which would otherwise reset it."""
+    merged = {"identities", "policies", "issuers", "ended", "holders", "storage", "trail", "history"}
+    assert set(StoredRegister.__struct_fields__) == merged | {"session_keys", "bucket_keys", "key_store_keys"}
+
+
+@pytest.mark.parametrize(
+    "revocation",
+    [
+        {"keys": ()},
+        {"keys": (replace(KEY, active=False),)},
+        {"policies": (), "policy_names": ()},
+        {"policies": (NARROWED,)},
+        {"managed": ()},
+        {"boundary": NARROWED},
+    ],
+)
+def test_changes_of_different_fields_of_one_user_are_both_kept(revocation):
+    stored, conflicts = merge(change_ada(**revocation), change_ada(tags={"team": "red"}))
+    assert stored.identities == (ROOT, replace(ADA, tags={"team": "red"}, **revocation))
+    assert conflicts == ()
+
+
+def test_a_deletion_wins_over_a_change():
+    assert merge({"identities": (ROOT,)}, change_ada(tags={"team": "red"})).stored.identities == (ROOT,)
+    assert merge(change_ada(keys=()), change_ada(keys=(replace(KEY, active=False),))).stored.identities[1].keys == ()
+    assert merge({"issuers": ()}, {"issuers": (replace(ISSUER, keys=()),)}).stored.issuers == ()
+
+
+def test_a_policy_that_both_sides_changed_has_their_shared_allows_and_all_denials():
+    stored, conflicts = merge(change_ada(policies=(NARROWED,)), change_ada(policies=(GUARDED,)))
+    assert (read_policy(stored.identities[1].inline["use"]), conflicts) == (INTERSECTION, (ADA.arn,))
+    stored, _ = merge(change_ada(boundary=NARROWED), change_ada(boundary=POLICY.arn))
+    assert read_policy(stored.identities[1].boundary) == INTERSECTION
+    stored, _ = merge(*[{"identities": (replace(ROOT, policies=(text,)), ADA)} for text in (NARROWED, GUARDED)])
+    assert [read_policy(text) for text in stored.identities[0].policies] == [INTERSECTION]
+
+
+@pytest.mark.parametrize("other_id", ["ANPAUSE", "ANPACREATEDAGAIN"])
+def test_a_managed_policy_that_both_sides_wrote_gets_a_combined_version(other_id):
+    sides = [
+        {"policies": (ManagedPolicy(POLICY.arn, unique_id, (PolicyVersion(2, text, 2),), 2, 2),)}
+        for unique_id, text in (("ANPAUSE" if other_id == "ANPAUSE" else "ANPANEW", NARROWED), (other_id, GUARDED))
+    ]
+    (policy,) = merge(*sides).stored.policies
+    assert read_policy(policy.text) == INTERSECTION
+
+
+def test_managed_policies_without_a_shared_statement_become_a_valid_one_without_effect():
+    texts = write_policy("Allow kms:Sign"), write_policy("Allow kms:Verify")
+    (policy,) = merge(
+        *[{"policies": (replace(POLICY, versions=(PolicyVersion(1, text, 2),)),)} for text in texts]
+    ).stored.policies
+    parse(policy.text, PolicyKind.IDENTITY)
+    assert "Allow" not in policy.text
+
+
+def test_a_policy_that_one_side_deleted_and_the_other_attached_leaves_its_denials():
+    bob = Identity(f"{IAM}user/bob", "AIDABOB", managed=(POLICY.arn,))
+    stored, _ = merge(change_ada(managed=()) | {"policies": ()}, {"identities": (ROOT, ADA, bob)})
+    assert stored.identities[2].managed == ()
+    assert read_policy(stored.identities[2].inline["merged-use"]) == {"Deny kms:CreateGrant"}
+
+
+def test_without_a_history_a_one_sided_attachment_leaves_its_denials():
+    sides = [replace(BASE, history=None, **change) for change in ({}, change_ada(managed=()))]
+    ada = merge_stores(*sides).stored.identities[1]
+    assert (ada.managed, read_policy(ada.inline["merged-use"])) == ((), {"Deny kms:CreateGrant"})
+
+
+def test_of_two_users_with_one_name_the_younger_stays():
+    sides = [{"identities": (ROOT, ADA, Identity(f"{IAM}user/bob", f"AIDA{time}", created=time))} for time in (5, 6)]
+    stored, conflicts = merge(*sides)
+    assert ([identity.unique_id for identity in stored.identities[2:]], conflicts) == (["AIDA6"], (f"{IAM}user/bob",))
+
+
+def test_withdrawn_keys_of_an_issuer_and_ended_sessions_stay_so():
+    first = {"issuers": (replace(ISSUER, keys=ISSUER_KEYS[1:]),), "ended": (EndedSessions("AIDAADA", 9),)}
+    second = {"issuers": (replace(ISSUER, keys=ISSUER_KEYS[:2]),), "ended": (EndedSessions("AIDAADA", 7),)}
+    stored, _ = merge(first, second)
+    assert (stored.issuers[0].keys, stored.ended) == (ISSUER_KEYS[1:2], (EndedSessions("AIDAADA", 9),))

@@ -1,0 +1,129 @@
+"""The thread that signs proofs does no work in proportion to the identity store, and knows new credentials at once."""
+
+import asyncio
+import json
+import sys
+import threading
+from types import SimpleNamespace
+from urllib.parse import quote
+
+from botocore.credentials import Credentials
+
+from keystead.core.domain.state import Permission
+from keystead.core.identities.register import Identity, LongTermKey
+from keystead.core.identities.trust import trust_policy
+from keystead.core.protocols import authentication
+from keystead.primitives.labels import Label
+from keystead.services.authentication.authenticator import AUTHENTIC, Authenticator
+from keystead.services.authentication.changes import changing
+from keystead.services.authentication.credentials import SealedCredentials
+from keystead.services.authentication.identity_requests import IdentityRequests
+from keystead.services.authentication.server import FrontEndConnection
+from tests.simulators.identity_trail import memory_trail
+from tests.simulators.parties import person
+from tests.simulators.simulated_host import START, MemoryDisk, SeededRandomness
+from tests.unit.services.authentication.test_authenticator import ACCOUNT, REGION, signed, vouchers
+from tests.unit.services.authentication.test_identity_requests import signed_request
+
+DICE = SeededRandomness(1, "signing thread")
+IAM = f"arn:aws:iam::{ACCOUNT}:"
+TRUST = json.dumps({"Statement": {"Effect": "Allow", "Principal": {"AWS": f"{IAM}user/user0"}, "Action": "sts:*"}})
+
+
+class WatchedDisk(MemoryDisk):
+    """Notes which threads read it."""
+
+    def __init__(self):
+        super().__init__(DICE)
+        self.readers = set()
+
+    def read(self, name):
+        self.readers.add(threading.current_thread())
+        return super().read(name)
+
+    def read_stamp(self):
+        return super().read("credentials.sealed")[:40]
+
+
+class Service:
+    """A service that loads its store on worker threads, and a command on the same disk."""
+
+    def __init__(self, users):
+        self.disk = WatchedDisk()
+        self.command = SealedCredentials(self.disk, DICE)
+        self.root = self.command.create_root(ACCOUNT)
+        keys = [LongTermKey(f"AKIA{number:016}", b"secret") for number in range(users)]
+        identities = [Identity(f"{IAM}user/user{n}", f"AIDA{n:A>17}", keys=(key,)) for n, key in enumerate(keys)]
+        self.command.replace((*self.command.register, *identities))
+        role = Identity(f"{IAM}role/app", "AROAAPP", trust=trust_policy(TRUST, self.command.index.names))
+        self.command.replace((*self.command.register, role))
+        self.user = keys[0].id, "secret"
+        self.credentials = SealedCredentials(self.disk, DICE, read_file_stamp=self.disk.read_stamp)
+        self.authenticator = Authenticator(self.credentials, frozenset({REGION}), DICE)
+        self.requests = IdentityRequests(
+            self.credentials,
+            self.authenticator.signing_keys,
+            frozenset({REGION}),
+            lambda witness: changing(self.disk, DICE, "", witness),
+            memory_trail(),
+            DICE,
+            lambda *_: None,
+        )
+
+
+def count_executed_lines(service):
+    """Return how many lines of Keystead this thread executes for a few requests."""
+    lines = 0
+
+    def trace(frame, _event, _argument):
+        nonlocal lines
+        lines += "/keystead/" in frame.f_code.co_filename
+        return trace
+
+    async def send_requests():
+        for kind, body, key in (
+            ("iam", "Action=CreateUser&UserName=ada", service.root),
+            ("iam", "Action=GetRole&RoleName=app", service.root),
+            ("sts", f"Action=AssumeRole&RoleArn={quote(IAM)}role/app&RoleSessionName=job", service.user),
+        ):
+            assert (await service.requests.answer(signed_request(kind, body, key), START)).status == 200
+        assert service.credentials.find("AKIAUNKNOWN", None) is None
+
+    service.disk.readers.clear()
+    previous = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        asyncio.run(send_requests())
+    finally:
+        sys.settrace(previous)
+    assert threading.current_thread() not in service.disk.readers
+    return lines
+
+
+def test_the_signing_thread_does_the_same_work_for_a_large_store():
+    small, large = count_executed_lines(Service(1)), count_executed_lines(Service(500))
+    assert large <= small
+
+
+def test_a_batch_with_a_new_access_key_waits_for_the_store_and_keeps_its_turn():
+    service, front_end = Service(1), person("front end", Permission.SERVE)
+    old, now = signed(Credentials(*service.root))
+    new, _ = signed(Credentials(*service.command.create_root(ACCOUNT)))
+    state = SimpleNamespace(operator=lambda _id: front_end.operator)
+    vouching = SimpleNamespace(vouchers=vouchers, tokens=tuple)
+    parts = [service.authenticator, None, vouching, lambda: state, None, SimpleNamespace(now=lambda: now), DICE]
+    connection = FrontEndConnection(*parts)
+
+    async def send_batches():
+        responses = asyncio.Queue()
+        connection.opened(SimpleNamespace(send=responses.put_nowait))
+        challenge = authentication.decode_at_front_end(await responses.get())
+        signature = front_end.key.sign_ed25519(Label.AUTHENTICATION_CHALLENGE, challenge.nonce)
+        connection.received(authentication.encode(authentication.Introduction(front_end.operator.id, signature)))
+        for number, request in enumerate((old, new, old)):
+            connection.received(authentication.encode(authentication.Batch(number, (request,))))
+        assert responses.qsize() == 1
+        return [authentication.decode_at_front_end(await responses.get()).number for _ in range(3)]
+
+    assert asyncio.run(send_batches()) == [0, 1, 2]
+    assert service.authenticator.verdicts == {AUTHENTIC: 3}
