@@ -141,6 +141,29 @@ groups:
           summary: There is no backup, or the last one needs a domain key that has been dropped.
           next_step: Take one with "keystead backup". See docs/how-to/back-up-and-restore.md.
 
+      - alert: KeysteadContinuousBackupBehind
+        expr: keystead_continuous_backup_lag_seconds > 60
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The backup target of {{ $labels.instance }} lacks the changes of the last {{ $value | humanizeDuration }}.
+          next_step: Check the target, and look for continuous_backup_failed in the coordinator's log (docs/how-to/continuous-backup.md).
+
+      - alert: KeysteadContinuousBackupNeedsFullBackup
+        expr: keystead_continuous_backup_needs_full_backup == 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: The newest changes in the backup target of {{ $labels.instance }} cannot be applied to its last full backup.
+          next_step: Run "keystead backup" on that host (docs/how-to/continuous-backup.md).
+
+      - alert: KeysteadHostRolledBack
+        expr: keystead_continuous_backup_host_rolled_back == 1
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has older users or domain documents than its backup target. Revoked access keys may work.'
+          next_step: Restore the newer state, or repeat those changes and take a full backup (docs/how-to/continuous-backup.md).
+
       - alert: KeysteadAuditDiskFull
         expr: predict_linear(keystead_audit_trail_free_bytes[6h], 7 * 24 * 3600) < 0
         for: 1h

@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from keystead.bootstrap.configured import follow_modules, operator_identity
+from keystead.bootstrap.continuous_backup import build_continuous_backup
 from keystead.bootstrap.serving import Log, run, until_stopped
 from keystead.bootstrap.watched import watched
 from keystead.core import metrics
@@ -130,13 +131,15 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
     is_member = partial(_is_member, configuration, measured_database)
     journal = JournalKeeper(measured_database, journal_copy, name, is_member, HostClock(), log.rarely)
     keeping_journal = asyncio.create_task(journal.run())
+    backup = build_continuous_backup(configuration, measured_database, name, is_member, log)
+    backing_up = asyncio.create_task(backup.run())
     publishing = asyncio.create_task(
         format_levels.publish(
             schema.SqlLevelRepository(measured_database), HostDisk(Path(configuration.domain_directory), public=True)
         )
     )
     stopped = asyncio.create_task(until_stopped())
-    watched_parts = WatchedParts(measured=[journal.samples])
+    watched_parts = WatchedParts(measured=[journal.samples, backup.samples])
 
     def leader() -> str | None:
         return load_role(config, CoordinatorConfiguration).others.get(database.other_holder)
@@ -167,6 +170,7 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
     finally:
         publishing.cancel()
         keeping_journal.cancel()
+        backing_up.cancel()
         await journal_copy.close()
         await database.close()
 

@@ -10,6 +10,10 @@ from keystead.errors import UsageError
 from keystead.host.data_directory import DEFAULT_DATA
 
 Archive = Annotated[Path, typer.Argument(help="The backup file.")]
+S3Settings = Annotated[
+    Path | None,
+    typer.Option(metavar="FILE", help="TOML file with the access key, region and endpoint for a target in S3."),
+]
 
 app = typer.Typer(name="backup", help="Backups of the whole installation, taken while it runs.")
 
@@ -49,6 +53,27 @@ def verify(archive: Archive, *, as_json: AsJson = False) -> None:
     raise typer.Exit(verify_backup(archive, as_json=as_json))
 
 
+@app.command()
+def continuous(
+    *,
+    data: Data = DEFAULT_DATA,
+    to: Annotated[
+        str | None, typer.Option(metavar="DIRECTORY-OR-URL", help="The target: a directory, or s3://BUCKET/PREFIX.")
+    ] = None,
+    s3_settings: S3Settings = None,
+    off: Annotated[bool, typer.Option("--off", help="Stop the continuous backup; the target stays as it is.")] = False,
+    as_json: AsJson = False,
+) -> None:
+    """Copy every change to a target within seconds, from now on and after every restart."""
+    if off == (to is not None) or (off and s3_settings is not None):
+        raise UsageError("a continuous backup needs either a target or --off", "name a target with --to, or give --off")
+    from keystead.admin.backup.continuous import disable_continuous_backup, enable_continuous_backup
+
+    if to is None:
+        raise typer.Exit(disable_continuous_backup(data, as_json=as_json))
+    raise typer.Exit(enable_continuous_backup(data, to, s3_settings, as_json=as_json))
+
+
 def restore(
     archive: Archive,
     *,
@@ -56,10 +81,33 @@ def restore(
     against: Annotated[
         Path | None, typer.Option(help="The data directory that the backup replaces, to show what would be lost.")
     ] = None,
+    changes_from: Annotated[
+        str | None,
+        typer.Option(
+            metavar="DIRECTORY-OR-URL", help="Also apply the later changes from this target of a continuous backup."
+        ),
+    ] = None,
+    s3_settings: S3Settings = None,
+    until: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TIME",
+            help="Apply only the changes up to this time, such as 2027-01-31T12:00Z.",
+            show_default="all",
+        ),
+    ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would be lost, and change nothing.")] = False,
     as_json: AsJson = False,
 ) -> None:
     """Restore a backup to a data directory, which must be new or empty."""
+    if changes_from is not None:
+        from keystead.admin.backup.commands import restore_with_changes
+        from keystead.admin.backup.continuous import parse_change_source
+
+        source = parse_change_source(changes_from, s3_settings, until)
+        raise typer.Exit(restore_with_changes(archive, data, against, source, dry_run=dry_run, as_json=as_json))
+    if until is not None or s3_settings is not None:
+        raise UsageError("--until and --s3-settings are for a continuous backup", "name its target with --changes-from")
     from keystead.admin.backup.commands import restore_backup
 
     raise typer.Exit(restore_backup(archive, data, against, dry_run=dry_run, as_json=as_json))

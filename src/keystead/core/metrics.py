@@ -180,6 +180,21 @@ JOURNAL_FAILING: Final = _metric(
     "keystead_journal_copy_failing",
     "1 while this host cannot update its copy of the change journal, and so may not notice a loss",
 )
+_continuous_backup = partial(_metric, "coordinator, with a continuous backup", "gauge")
+CONTINUOUS_BACKUP_LAG: Final = _continuous_backup(
+    "keystead_continuous_backup_lag_seconds", "Time since the backup target last had every change"
+)
+CONTINUOUS_BACKUP_FAILING: Final = _continuous_backup(
+    "keystead_continuous_backup_failing", "1 if the last attempt to update the backup target failed"
+)
+CONTINUOUS_BACKUP_NEEDS_FULL: Final = _continuous_backup(
+    "keystead_continuous_backup_needs_full_backup",
+    "1 while the last full backup of this host and the target together do not reach the present",
+)
+CONTINUOUS_BACKUP_HOST_ROLLED_BACK: Final = _continuous_backup(
+    "keystead_continuous_backup_host_rolled_back",
+    "1 if the target had newer users or domain documents than this host, until the next full backup",
+)
 ROTATION_OPEN: Final = _coordinator("gauge", "keystead_rotation_open", "1 while a rotation is unfinished")
 ROTATION_STUCK: Final = _coordinator(
     "gauge", "keystead_rotation_stuck", "1 while a rotation cannot go on, for instance because a quorum has to sign"

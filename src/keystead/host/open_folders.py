@@ -8,7 +8,7 @@ import errno
 import os
 import shutil
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
@@ -61,6 +61,29 @@ def move_into(folder: int, source: Path, name: str) -> None:
             raise
         _copy_into(folder, source, name)
         HostDisk(source.parent).remove(source.name)
+
+
+def write_for_owner(folder: int, name: str, content: bytes) -> None:
+    """Replace a file in an open directory, atomically and durably. Only the directory's owner can read it."""
+    unfinished, owner = f".keystead-{name}.new", os.fstat(folder)
+    with suppress(FileNotFoundError):
+        os.unlink(unfinished, dir_fd=folder)
+    with os.fdopen(os.open(unfinished, WRITE_NEW, 0o600, dir_fd=folder), "wb") as file:
+        if owner.st_uid != os.geteuid():
+            os.fchown(file.fileno(), owner.st_uid, owner.st_gid)
+        file.write(content)
+        file.flush()
+        os.fsync(file.fileno())
+    os.rename(unfinished, name, src_dir_fd=folder, dst_dir_fd=folder)
+    os.fsync(folder)
+
+
+def remove_files(folder: int, names: Iterable[str]) -> None:
+    """Remove those of these files that exist from an open directory, durably."""
+    for name in names:
+        with suppress(FileNotFoundError):
+            os.unlink(name, dir_fd=folder)
+    os.fsync(folder)
 
 
 def _copy_into(folder: int, source: Path, name: str) -> None:

@@ -130,6 +130,7 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], Exit]] = {
     "audit show": (NOWHERE, Exit.NOT_FOUND),
     "audit verify": (("--trail", "nowhere"), Exit.NOT_FOUND),
     "backup": ((), Exit.USAGE),
+    "backup continuous": (("--off", *NOWHERE), Exit.NOT_FOUND),
     "backup verify": (("none.backup",), Exit.NOT_FOUND),
 }
 """One failing call of each command without a service, and its exit status."""

@@ -5,7 +5,7 @@ import sqlite3
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from datetime import UTC, datetime
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from tempfile import TemporaryDirectory
 from typing import Final
 
@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.backup.archive import Manifest, unpack
+from keystead.admin.backup.replay import ChangeSource, ReplayReport, replay_changes
 from keystead.admin.backup.taking import copy_repository, needed_domain_keys, prove_domain, take
 from keystead.admin.console import command, date, start_command
 from keystead.core import journal
@@ -29,6 +30,7 @@ from keystead.persistence.journal import SqlJournal
 from keystead.persistence.journal_pending import has_journal
 from keystead.persistence.schema import SqlLevelRepository
 from keystead.persistence.sqlite import connect_to_read, merge_log, require_own_schema
+from keystead.services.coordinator.continuous_backup import state_files
 
 _PUBLIC: Final = 0o644
 _NAME: Final = "keystead-%Y%m%dT%H%M%SZ.backup"
@@ -56,6 +58,7 @@ _ACTS = (
     "service of this installation"
 )
 _OBJECTS: Final = "see docs/how-to/store-objects.md"
+_CONTINUOUS_IS_OFF: Final = "continuous backup is off on the restored host: switch it on again once the host runs"
 _SERVICES: Final = (roles.COORDINATOR, roles.AUTHENTICATION, roles.CRYPTOGRAPHY)
 _ELSEWHERE = (
     "it cannot be started alone, because the files of these services are not in this directory: {roles}. "
@@ -79,6 +82,8 @@ class BackupSummary(msgspec.Struct, frozen=True):
     manifest: Manifest
     state: DomainState
     lost: tuple[str, ...] = ()
+    changes: ReplayReport | None = None
+    """What a continuous backup added. ``state`` and ``lost`` then describe the result."""
 
 
 def inspect_backup(archive: Path) -> BackupSummary:
@@ -87,35 +92,53 @@ def inspect_backup(archive: Path) -> BackupSummary:
         return summary
 
 
-def preview_restore(archive: Path, data: Path, against: Path | None) -> BackupSummary:
+def preview_restore(
+    archive: Path, data: Path, against: Path | None, source: ChangeSource | None = None
+) -> BackupSummary:
     """Verify a backup, and find what a restore would lose; raises OperatorError.
 
-    ``against`` is the data directory that the backup would replace, or a copy of it.
+    ``against`` is the data directory that the backup would replace, or a copy of it. ``source`` has later changes.
     """
     room = next(parent for parent in data.absolute().parents if parent.is_dir())
     with _unpacked(archive, room) as (copy, summary):
-        if against is None:
-            return summary
-        return replace(summary, lost=(*find_losses(summary.manifest, against), *_lost_keys(copy, against)))
+        return _complete_summary(copy, summary, against, source)
 
 
-def restore(archive: Path, data: Path, against: Path | None) -> None:
+def _complete_summary(
+    copy: Path, summary: BackupSummary, against: Path | None, source: ChangeSource | None
+) -> BackupSummary:
+    """Apply later changes to an unpacked backup, and find what the result lacks; raises OperatorError."""
+    reached = summary.manifest
+    if source is not None:
+        changes, state = replay_changes(copy, reached, source), prove_domain(copy, reached.domain)
+        reached = replace(reached, version=state.version, domain_keys=needed_domain_keys(copy, state))
+        summary = BackupSummary(replace(reached, version=summary.manifest.version), state, changes=changes)
+    if against is None:
+        return summary
+    return replace(summary, lost=(*find_losses(reached, against), *_lost_keys(copy, against)))
+
+
+def restore(archive: Path, data: Path, against: Path | None, source: ChangeSource | None = None) -> BackupSummary:
     """Restore a backup to a new or empty directory, completely or not at all; raises OperatorError.
 
-    ``against`` is as for ``preview_restore``.
+    ``against`` and ``source`` are as for ``preview_restore``.
     """
     try:
         if data.exists() and (not data.is_dir() or any(data.iterdir())):
             raise ForbiddenError(f"{data} is not empty", "choose an empty directory with --data")
         data.parent.mkdir(parents=True, exist_ok=True)
         folder = private(data.parent)
-        with _unpacked(archive, folder) as (restored, summary):
-            if against is not None:
+        with _unpacked(archive, folder) as (restored, unpacked):
+            summary = unpacked
+            if source is not None:
+                summary = _complete_summary(restored, unpacked, against, source)
+            elif against is not None:
                 find_losses(summary.manifest, against)
             _start_epoch(restored / REPOSITORY)
             for path in (restored / DOMAIN).iterdir():
                 path.chmod(_PUBLIC)
             restored.rename(folder / data.name)
+            return summary
     except OSError as error:
         raise OperatorError(f"cannot create {data}: {error.strerror}", "choose another directory with --data") from None
 
@@ -248,8 +271,42 @@ def restore_backup(archive: Path, data: Path, against: Path | None, *, dry_run: 
         restore(archive, data.absolute(), against)
         stored = (against or Path()) / OBJECT_STORE
         print_message(f"stored objects are not in a backup: copy the folder {stored}, if there is one; {_OBJECTS}")
+        if any(PurePosixPath(file.path).name == state_files.START for file in summary.manifest.files):
+            print_message(f"{_CONTINUOUS_IS_OFF}. To restore later changes too, use --changes-from")
         print_message(f"restored; next: {start_command(data)}")
     return Exit.DONE
+
+
+def restore_with_changes(
+    archive: Path, data: Path, against: Path | None, source: ChangeSource, *, dry_run: bool, as_json: bool
+) -> int:
+    """Restore a backup and the later changes of a continuous backup, or only show where these end."""
+    # No preview before a real restore: the target would be read twice, and might differ the second time.
+    run = preview_restore if dry_run else restore
+    summary = run(archive, data.absolute(), None if against is None else against.resolve(), source)
+    if as_json:
+        show_json(msgspec.structs.asdict(summary.manifest) | {"changes": summary.changes})
+    elif summary.changes is not None:
+        _show(summary.manifest, as_json=False)
+        _show_changes(summary.changes)
+    for loss in summary.lost:
+        print_message(f"a restore loses {loss}")
+    _print_retired(summary.manifest, summary.state)
+    _print_slots(summary.state, "" if summary.manifest.root_slots else _SLOTS)
+    if not dry_run:
+        print_message(f"stored objects are not in a backup; {_OBJECTS}")
+        print_message(_CONTINUOUS_IS_OFF)
+        print_message(f"restored; next: {start_command(data)}")
+    return Exit.DONE
+
+
+def _show_changes(changes: ReplayReport) -> None:
+    show(
+        f"keys up to {date(changes.keys_until)} (changes after the backup: {changes.key_changes})",
+        f"users and the domain up to {date(changes.users_until)} (domain version {changes.domain_version})",
+    )
+    if changes.stopped_by is not None:
+        show(f"the restore ends before the target does: {changes.stopped_by}")
 
 
 def _print_retired(manifest: Manifest, state: DomainState) -> None:

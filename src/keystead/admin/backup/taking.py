@@ -13,6 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from keystead.admin.backup import continuous_files
 from keystead.admin.backup.archive import FORMAT, Manifest, describe_file, unpack, write_archive
 from keystead.core.domain import domain_token
 from keystead.core.domain.installation import InstallationStage
@@ -35,6 +36,7 @@ from keystead.identifiers import DomainId
 from keystead.persistence import domain_directory, journal_copy, rewrapping, sqlite
 from keystead.persistence.engine import display_name, is_url, opened
 from keystead.primitives.randomness import SystemRandomness
+from keystead.services.coordinator.continuous_backup import state_files
 
 _ATTEMPTS: Final = 5
 _LEFT_OUT: Final = frozenset(
@@ -68,7 +70,7 @@ def take(data: Path, target: Path, *, root_slots: bool) -> tuple[Manifest, Domai
             _require_free(target, folder)
             backup = Path(work) / "backup"
             with TemporaryDirectory(dir=work) as copy:
-                manifest, state = _write_backup(
+                manifest, state, record = _write_backup(
                     data, installation.domain, Path(copy) / "data", backup, root_slots=root_slots
                 )
             with TemporaryDirectory(dir=work) as again:
@@ -85,6 +87,8 @@ def take(data: Path, target: Path, *, root_slots: bool) -> tuple[Manifest, Domai
         _record(data / REPOSITORY, manifest)
     else:
         asyncio.run(_record_in(installation.repository, manifest))
+    if record is not None:
+        _record_for_continuous_backup(data, record)
     return manifest, state
 
 
@@ -110,9 +114,11 @@ def _require_free(target: Path, folder: int) -> None:
 
 def _write_backup(
     data: Path, domain: str, copy: Path, backup: Path, *, root_slots: bool
-) -> tuple[Manifest, DomainState]:
-    """Copy the data to a new folder, and archive the copy."""
+) -> tuple[Manifest, DomainState, state_files.FullBackupRecord | None]:
+    """Copy the data to a new folder, and archive the copy. The record is for a continuous backup, if there is one."""
+    start = continuous_files.read_restore_start(data)  # first, so that the copy has everything shipped up to there
     begun = _copy(data, domain, copy, root_slots=root_slots)
+    continuous_files.store_restore_start(copy, start)
     state = prove_domain(copy, domain)
     manifest = Manifest(
         format=FORMAT,
@@ -125,7 +131,7 @@ def _write_backup(
         files=[describe_file(path.relative_to(copy).as_posix(), path) for path in _files(copy)],
     )
     write_archive(backup, manifest, copy)
-    return manifest, state
+    return manifest, state, None if start is None else continuous_files.describe_full_backup(copy, start, begun, state)
 
 
 def prove_domain(directory: Path, domain: str) -> DomainState:
@@ -208,6 +214,16 @@ async def _record_in(repository: str, manifest: Manifest) -> None:
         raise _not_recorded(error) from None
 
 
+def _record_for_continuous_backup(data: Path, record: state_files.FullBackupRecord) -> None:
+    try:
+        continuous_files.write_state_file(data, state_files.LAST_FULL_BACKUP, record)
+    except OSError as error:
+        raise OperatorError(
+            f"the backup is complete, but cannot be recorded in {data / roles.COORDINATOR}: {error.strerror}",
+            "check that disk, and take another one",
+        ) from None
+
+
 def _not_recorded(error: Exception) -> OperatorError:
     return OperatorError(
         f"the backup is complete, but cannot be recorded in the database: {error}", "take another one later"
@@ -225,6 +241,7 @@ def _copy(data: Path, domain: str, copy: Path, *, root_slots: bool) -> int:
         begun, documents = system.HostClock().now(), _contents((data / DOMAIN).resolve())
         copy.mkdir(mode=0o700)
         copy_repository(data, copy / REPOSITORY)
+        _trim_journal(copy / REPOSITORY)
         _copy_files(data, copy, root_slots=root_slots)
         _use_copied_repository(DataDirectory(copy))
         if _contents(copy / DOMAIN) == documents:
@@ -279,6 +296,15 @@ def copy_repository(data: Path, target: Path) -> None:
         asyncio.run(copy_to_sqlite(repository, target))
     except RepositoryUnavailable as error:
         raise _not_copied(display_name(repository), error) from None
+
+
+def _trim_journal(repository: Path) -> None:
+    try:
+        continuous_files.trim_journal(repository)
+    except sqlite3.Error as error:
+        if error.sqlite_errorname in _NOT_WRITTEN:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)) from None
+        raise OperatorError(f"the copy of the database is damaged: {error}", "check the disk") from None
 
 
 def _use_copied_repository(directory: DataDirectory) -> None:
@@ -362,5 +388,6 @@ def _is_copied(path: Path) -> bool:
     folder = path.parent.name
     is_trail = folder == role_configuration.AUDIT or folder.startswith(role_configuration.IDENTITY_TRAIL)
     is_left_out = is_trail or path.name.endswith(".new") or path.name == own_database.CLIENT_CERTIFICATE
+    is_left_out = is_left_out or path.name in state_files.HOST_ONLY_FILES
     # The copy of the journal is newer than the copy of the database, and would be evidence of a loss after a restore.
     return path.is_file() and not is_left_out and folder != journal_copy.FOLDER

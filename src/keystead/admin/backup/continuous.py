@@ -1,0 +1,191 @@
+"""``keystead backup continuous``: switches continuous backup on or off. Also reads the options that name a target."""
+
+import os
+import time
+from datetime import datetime
+from pathlib import Path
+from typing import Final
+from urllib.parse import urlsplit
+
+import msgspec
+
+from keystead.admin.backup import continuous_units
+from keystead.admin.backup.continuous_files import read_state_file, write_state_file
+from keystead.admin.backup.replay import ChangeSource
+from keystead.admin.console import command
+from keystead.bootstrap.continuous_backup import HOW_TO, open_segment_store
+from keystead.core import journal
+from keystead.core.backup_segments import STREAM_KEY_BYTES, derive_stream_id
+from keystead.errors import ForbiddenError, NotFoundError, OperatorError, PeerUnavailable, UnreachableError, UsageError
+from keystead.host import open_folders, roles
+from keystead.host.configuration import load
+from keystead.host.data_directory import DOMAIN, DataDirectory, repository_of
+from keystead.host.system import HostClock, HostDisk
+from keystead.host.terminal import Exit, print_message, show, show_json
+from keystead.persistence.domain_directory import format_level
+from keystead.persistence.engine import is_url
+from keystead.primitives.randomness import SystemRandomness
+from keystead.services.coordinator.continuous_backup import state_files
+from keystead.services.coordinator.continuous_backup.state_files import BackupSettings, Progress, S3Settings
+
+FIRST_SEGMENT_TIMEOUT_SECONDS: Final = 30.0
+_POLL_INTERVAL_SECONDS: Final = 0.2
+
+
+class S3SettingsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The TOML file after ``--s3-settings``. See ``S3Settings`` for the fields."""
+
+    access_key_id: str
+    secret_access_key: str
+    region: str = "us-east-1"
+    endpoint: str | None = None
+    ca_bundle: str | None = None
+
+
+class ContinuousBackupSetup(msgspec.Struct, frozen=True):
+    """The JSON output."""
+
+    target: str | None
+    """None if continuous backup is off."""
+    stream: str | None
+    """The folder of this host in the target."""
+
+
+def parse_change_source(target: str, s3_settings: Path | None, until: str | None) -> ChangeSource:
+    """Return what the options of ``keystead restore`` ask for; raises OperatorError."""
+    try:
+        moment = None if until is None else datetime.fromisoformat(until)
+    except ValueError:
+        raise UsageError(f"{until!r} is not a time", "write it like 2027-01-31T12:00Z") from None
+    if moment is not None and moment.tzinfo is None:
+        raise UsageError(f"{until} has no time zone", "add Z for UTC, or an offset such as +01:00")
+    until_ms = None if moment is None else round(moment.timestamp() * 1000)
+    return ChangeSource(target, read_s3_settings(s3_settings), until_ms)
+
+
+def read_s3_settings(path: Path | None) -> S3Settings | None:
+    """Return the settings in a TOML file, if one is named; raises OperatorError."""
+    if path is None:
+        return None
+    if not path.is_file():
+        raise NotFoundError(f"there is no file {path}", f"check the path after --s3-settings; see {HOW_TO}")
+    try:
+        file = load(path, S3SettingsFile)
+    except OperatorError as error:
+        raise UsageError(error.problem, f"correct the file; see {HOW_TO}") from None
+    if file.endpoint is not None and not _is_endpoint(file.endpoint):
+        raise UsageError(f"the endpoint in {path} is invalid", "write https://HOST or https://HOST:PORT")
+    if not file.access_key_id or not file.secret_access_key:  # boto3 would look for other credentials
+        raise UsageError(f"the access key in {path} is empty", f"correct the file; see {HOW_TO}")
+    ca_bundle = None if file.ca_bundle is None else str(path.absolute().parent / file.ca_bundle)
+    return S3Settings(file.access_key_id, file.secret_access_key, file.region, file.endpoint, ca_bundle)
+
+
+def _is_endpoint(text: str) -> bool:
+    try:
+        url = urlsplit(text)
+    except ValueError:
+        return False
+    return url.scheme in {"http", "https"} and bool(url.hostname) and "@" not in url.netloc
+
+
+def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, *, as_json: bool) -> int:
+    """Have the coordinator ship to a target, and wait until it has written there; raises OperatorError."""
+    _require_installation(data)
+    has_units = continuous_units.require_supported_layout(data)
+    if format_level(HostDisk(data / DOMAIN)) < journal.FORMAT_LEVEL:
+        raise ForbiddenError("continuous backup needs a finished upgrade", command("upgrade", "finish", data=data))
+    is_directory = "://" not in target
+    has_copies = has_units and not is_url(repository_of(data))
+    # The key stays, so that earlier full backups can be continued from the new target too.
+    former = read_state_file(data, state_files.SETTINGS, BackupSettings)
+    settings = BackupSettings(
+        stream_key=_generate_stream_key() if former is None else former.stream_key,
+        target=_resolve_directory(Path(target), data, has_units=has_units) if is_directory else target,
+        s3=read_s3_settings(s3_settings),
+        written=HostClock().now(),
+        register_copies=str(continuous_units.REGISTER_COPIES) if has_copies else None,
+    )
+    stream_id = derive_stream_id(settings.stream_key)
+    store = open_segment_store(settings.target, settings.s3, settings.stream_key)
+    try:
+        if is_directory:
+            _create_stream_folder(Path(settings.target), stream_id, data)
+        store.list_numbers(0)
+    except (OSError, PeerUnavailable) as error:
+        raise UnreachableError(f"cannot use {target}: {error}", "check the target and its permissions") from None
+    if has_units:
+        continuous_units.install(Path(settings.target) if is_directory else None, has_copies=has_copies)
+    write_state_file(data, state_files.SETTINGS, settings)
+    _show_setup(ContinuousBackupSetup(settings.target, stream_id), as_json=as_json)
+    if not _wait_for_first_segment(data, settings):
+        print_message(
+            f"the coordinator has not written to the target within {FIRST_SEGMENT_TIMEOUT_SECONDS:.0f} seconds",
+            "start the service if it is stopped, or look for continuous_backup_failed in the coordinator's log",
+        )
+        return Exit.WAITING
+    if former is None:
+        full_backup = command("backup", "--to", "keystead.backup", data=data)
+        print_message(f"changes can only be restored onto a full backup that is taken from now on; next: {full_backup}")
+    return Exit.DONE
+
+
+def disable_continuous_backup(data: Path, *, as_json: bool) -> int:
+    """Stop shipping, and forget the stream key and the target's credentials. The target stays as it is."""
+    _require_installation(data)
+    has_units = continuous_units.require_supported_layout(data)
+    with open_folders.made(data / roles.COORDINATOR) as folder:
+        open_folders.remove_files(folder, state_files.HOST_ONLY_FILES)
+    if has_units:
+        continuous_units.uninstall()
+    _show_setup(ContinuousBackupSetup(None, None), as_json=as_json)
+    return Exit.DONE
+
+
+def _require_installation(data: Path) -> None:
+    if not (data / roles.COORDINATOR).is_dir() or DataDirectory(data).installation() is None:
+        raise NotFoundError(f"no domain was founded in {data}", "name the data directory with --data")
+
+
+def _generate_stream_key() -> bytes:
+    key = bytearray(STREAM_KEY_BYTES)
+    SystemRandomness().fill(key)
+    return bytes(key)
+
+
+def _resolve_directory(target: Path, data: Path, *, has_units: bool) -> str:
+    if not target.is_dir():
+        raise NotFoundError(f"there is no directory {target}", "create or mount it first")
+    resolved = target.resolve()
+    if resolved.is_relative_to(data.resolve()):
+        raise UsageError(f"{target} is inside the data directory", "name a directory on another disk or host")
+    if has_units:
+        continuous_units.require_visible(resolved)
+    return str(resolved)
+
+
+def _create_stream_folder(target: Path, stream_id: str, data: Path) -> None:
+    """Create the folder of this host's segments, for the user that runs the coordinator."""
+    owner = (data / roles.COORDINATOR).stat().st_uid
+    with open_folders.made(target) as parent, open_folders.made(stream_id, parent) as folder:
+        if os.fstat(folder).st_uid != owner and os.geteuid() != owner:
+            os.fchown(folder, owner, -1)
+
+
+def _wait_for_first_segment(data: Path, settings: BackupSettings) -> bool:
+    deadline = time.monotonic() + FIRST_SEGMENT_TIMEOUT_SECONDS
+    while time.monotonic() < deadline:
+        progress = read_state_file(data, state_files.PROGRESS, Progress)
+        if progress is not None and progress.settings_written == settings.written:
+            return True
+        time.sleep(_POLL_INTERVAL_SECONDS)
+    return False
+
+
+def _show_setup(setup: ContinuousBackupSetup, *, as_json: bool) -> None:
+    if as_json:
+        show_json(setup)
+    elif setup.target is None:
+        show("continuous backup is off")
+    else:
+        show(f"continuous backup to {setup.target.rstrip('/')}/{setup.stream}")

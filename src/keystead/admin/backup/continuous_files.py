@@ -1,0 +1,103 @@
+"""What a full backup does for the continuous one, and how commands use the coordinator's files for it."""
+
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Final, TypeVar
+
+import msgspec
+
+from keystead.core.backup_segments import JOURNAL_START, NO_SEGMENT, derive_stream_id
+from keystead.core.domain.state import DomainState
+from keystead.core.journal import Checkpoint
+from keystead.errors import FormatError
+from keystead.host import open_folders, roles
+from keystead.host.data_directory import REPOSITORY
+from keystead.host.folders import read_regular, write_new
+from keystead.persistence import sqlite
+from keystead.persistence.sealed_file import sealed_file
+from keystead.services.coordinator.continuous_backup import state_files
+from keystead.services.coordinator.continuous_backup.host_files import REGISTER_ROLES
+from keystead.services.coordinator.continuous_backup.state_files import (
+    BackupSettings,
+    FullBackupRecord,
+    Progress,
+    RestoreStart,
+)
+
+T = TypeVar("T")
+
+_HAS_JOURNAL: Final = "SELECT 1 FROM sqlite_master WHERE type = 'table' AND name = 'journal'"
+_DELETE_OLD_ENTRIES: Final = "DELETE FROM journal WHERE position < (SELECT max(position) FROM journal)"
+_NEWEST_ENTRY: Final = "SELECT epoch, position, hash FROM journal ORDER BY position DESC LIMIT 1"
+_FREE_SHARE: Final = "SELECT 1.0 * freelist_count / page_count FROM pragma_freelist_count, pragma_page_count"
+_MAX_FREE_SHARE: Final = 0.1
+"""A copy with more unused pages than this is compacted, which takes about as long as copying it."""
+
+
+def read_state_file(data: Path, name: str, kind: type[T]) -> T | None:
+    """Return a file of the coordinator's directory; None if it is missing or damaged. Raises OSError."""
+    try:
+        return state_files.decode_state_file(name, read_regular(data / roles.COORDINATOR / name), kind)
+    except (FileNotFoundError, FormatError):
+        return None
+
+
+def write_state_file(data: Path, name: str, content: object) -> None:
+    """Replace a file in the coordinator's directory, which may belong to another user; raises OSError."""
+    with open_folders.made(data / roles.COORDINATOR) as folder:
+        open_folders.write_for_owner(folder, name, msgspec.json.encode(content))
+
+
+def read_restore_start(data: Path) -> RestoreStart | None:
+    """Return where a restore continues a full backup that is copied after this call; None if nothing is shipped."""
+    settings = read_state_file(data, state_files.SETTINGS, BackupSettings)
+    if settings is None:
+        return None
+    progress = read_state_file(data, state_files.PROGRESS, Progress)
+    if progress is None or progress.stream_id != derive_stream_id(settings.stream_key):
+        return RestoreStart(settings.stream_key, NO_SEGMENT)
+    return RestoreStart(settings.stream_key, progress.segment)
+
+
+def store_restore_start(copy: Path, start: RestoreStart | None) -> None:
+    """Put the start into the copy of a data directory, in place of one that an earlier restore left there."""
+    path = copy / roles.COORDINATOR / state_files.START
+    path.unlink(missing_ok=True)
+    if start is not None:
+        path.parent.mkdir(exist_ok=True)
+        write_new(path, msgspec.json.encode(start))
+
+
+def trim_journal(repository: Path) -> None:
+    """Delete all journal entries but the newest from the copy of a database; raises sqlite3.Error.
+
+    They are large, and they contain former records of keys that were shredded or suspended since.
+    """
+    with closing(sqlite3.connect(repository, isolation_level=None)) as connection:
+        if connection.execute(_HAS_JOURNAL).fetchone() is None:  # a backup before the first start of this version
+            return
+        connection.execute("PRAGMA secure_delete = ON")
+        connection.execute(_DELETE_OLD_ENTRIES)
+        if connection.execute(_FREE_SHARE).fetchone()[0] > _MAX_FREE_SHARE:
+            connection.execute("VACUUM")
+
+
+def describe_full_backup(copy: Path, start: RestoreStart, taken: int, state: DomainState) -> FullBackupRecord:
+    """Return what the copy of a data directory depends on; raises RepositoryUnavailable, FormatError."""
+    with sqlite.connected_to_read(copy / REPOSITORY) as connection:
+        newest = connection.execute(_NEWEST_ENTRY).fetchone()
+    return FullBackupRecord(
+        stream_id=derive_stream_id(start.stream_key),
+        taken=taken,
+        checkpoint=JOURNAL_START if newest is None else Checkpoint(*newest),
+        domain_parts=state_files.list_domain_parts(state),
+        register_keys=state_files.list_register_keys(dict(_read_registers(copy))),
+    )
+
+
+def _read_registers(data: Path) -> Iterator[tuple[str, bytes]]:
+    for name, role in REGISTER_ROLES.items():
+        if (path := data / role / sealed_file(name)).exists():
+            yield name, path.read_bytes()

@@ -1,0 +1,68 @@
+"""The continuous backup in ``keystead status``, from the metrics of this host's coordinator."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.admin.console import ago, command
+from keystead.admin.next_steps import Problem
+from keystead.core import metrics
+from keystead.core.protocols.monitoring import Report
+
+MAX_LAG_SECONDS: Final = 60
+_HOW_TO: Final = "docs/how-to/continuous-backup.md"
+
+
+class ContinuousBackupReport(msgspec.Struct, frozen=True):
+    """The continuous backup in the JSON output."""
+
+    lag_seconds: float
+    """Time since the target last had every change."""
+    failing: bool
+    needs_full_backup: bool
+    host_rolled_back: bool
+
+
+def summarize_continuous_backup(coordinator: Report | None) -> ContinuousBackupReport | None:
+    """Return the state of the continuous backup; None if it is off, or if the coordinator does not answer."""
+    values = {} if coordinator is None else {sample.metric: sample.value for sample in coordinator.samples}
+    lag_seconds = values.get(metrics.CONTINUOUS_BACKUP_LAG.name)
+    if lag_seconds is None:
+        return None
+    return ContinuousBackupReport(
+        lag_seconds=lag_seconds,
+        failing=bool(values.get(metrics.CONTINUOUS_BACKUP_FAILING.name)) or lag_seconds > MAX_LAG_SECONDS,
+        needs_full_backup=bool(values.get(metrics.CONTINUOUS_BACKUP_NEEDS_FULL.name)),
+        host_rolled_back=bool(values.get(metrics.CONTINUOUS_BACKUP_HOST_ROLLED_BACK.name)),
+    )
+
+
+def describe_continuous_backup(report: ContinuousBackupReport | None) -> str:
+    """Return what follows the last full backup in the output for people."""
+    return "" if report is None else f"; continuous backup complete as of {_format_lag(report)} ago"
+
+
+def find_continuous_backup_problems(report: ContinuousBackupReport | None, data: Path) -> Iterator[Problem]:
+    """Yield what keeps a restore from reaching the present. None of it keeps keys from being used."""
+    if report is None:
+        return
+    full_backup = command("backup", "--to", "keystead.backup", data=data)
+    if report.host_rolled_back:
+        yield Problem(
+            "this host has gone back in time: the backup target has newer users, key stores or domain documents, so "
+            "revoked access keys may work again",
+            f"restore them ({_HOW_TO}), or repeat those changes and run {full_backup}",
+        )
+    elif report.needs_full_backup:
+        yield Problem("the continuous backup cannot be restored up to now without a new full backup", full_backup)
+    if report.failing:
+        yield Problem(
+            f"the continuous backup is failing: the target lacks the changes of the last {_format_lag(report)}",
+            f"check the target, and look for continuous_backup_failed in the coordinator's log ({_HOW_TO})",
+        )
+
+
+def _format_lag(report: ContinuousBackupReport) -> str:
+    return ago(0, int(report.lag_seconds * 1000))

@@ -1,0 +1,326 @@
+"""``keystead restore --changes-from``: applies a continuous backup to an unpacked full backup.
+
+The result is always a prefix of history. Whatever is wrong with a segment only decides where that prefix ends
+(``spec/continuous-backup.md``, section 4).
+"""
+
+import asyncio
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import msgspec
+
+from keystead.admin.backup.archive import Manifest
+from keystead.admin.backup.continuous_files import read_state_file
+from keystead.admin.backup.replay_files import FileReplay, ReplayStoppedError
+from keystead.admin.console import date
+from keystead.bootstrap.continuous_backup import open_segment_store
+from keystead.core import journal
+from keystead.core.backup_segments import JOURNAL_START, NO_SEGMENT, Chain, Segment, SegmentLink, derive_stream_id
+from keystead.core.journal import Checkpoint, JournalEntry
+from keystead.errors import (
+    ConflictError,
+    DuplicateError,
+    ForbiddenError,
+    FormatError,
+    NotFoundError,
+    OperatorError,
+    PeerUnavailable,
+    RepositoryUnavailable,
+    UnreachableError,
+    UsageError,
+)
+from keystead.host.data_directory import REPOSITORY
+from keystead.identifiers import DomainId
+from keystead.persistence import engine, sqlite
+from keystead.persistence.database import Database, Transaction
+from keystead.persistence.journal import SqlJournal
+from keystead.persistence.journal_replay import replay_change
+from keystead.persistence.sealed_file import parse_header
+from keystead.primitives.digest import sha256
+from keystead.services.coordinator.continuous_backup import state_files
+from keystead.services.coordinator.continuous_backup.state_files import RestoreStart, S3Settings
+from keystead.services.coordinator.continuous_backup.targets import SegmentStore, StoredSegment, format_segment_name
+
+_SHARED_REGISTERS: Final = "SELECT name, content FROM registers"
+_UPDATE_REGISTER: Final = "UPDATE registers SET generation = ?, content = ? WHERE name = ?"
+_OTHER_HISTORY: Final = (
+    "the later segments do not continue this full backup, because of a rollback or a long outage of the target; "
+    "they need a newer full backup"
+)
+
+
+class ChangeSource(NamedTuple):
+    """Where the changes after a full backup are, and how far to apply them."""
+
+    target: str
+    s3: S3Settings | None = None
+    until: int | None = None
+    """Milliseconds since the Unix epoch; None for all changes."""
+
+
+class ReplayReport(msgspec.Struct, frozen=True):
+    """Where the restored history ends. Times are milliseconds since the Unix epoch."""
+
+    key_changes: int
+    keys_until: int
+    """Every change of keys up to this time is restored."""
+    users_until: int
+    """The same for users, roles, key stores and the domain."""
+    domain_version: int
+    stopped_by: str | None
+    """Why the target has more that was not applied; None at its end, or at the requested time."""
+
+
+class _ChainSegments(NamedTuple):
+    chain: Chain
+    numbers: Sequence[int]
+    """The taken numbers up to the next chain, without those that the full backup has."""
+    is_newest: bool
+
+
+def replay_changes(directory: Path, manifest: Manifest, source: ChangeSource) -> ReplayReport:
+    """Apply the changes after a backup to the directory that it was unpacked in; raises OperatorError."""
+    start = read_state_file(directory, state_files.START, RestoreStart)
+    if start is None:
+        raise ForbiddenError(
+            "continuous backup was off when this backup was taken", "use a later backup, or omit --changes-from"
+        )
+    if source.until is not None and source.until < manifest.taken:
+        raise UsageError(f"the backup of {date(manifest.taken)} is later than --until", "use an earlier backup")
+    store = open_segment_store(source.target, source.s3, start.stream_key)
+    try:
+        numbers = _list_later_numbers(store, start, source.target)
+        report = asyncio.run(_replay(directory, manifest, store, numbers, start.segment, source.until))
+        sqlite.merge_log(directory / REPOSITORY)
+    except (OSError, PeerUnavailable) as error:
+        raise UnreachableError(
+            f"cannot apply the changes in {source.target}: {error}", "check the target and the disk, and try again"
+        ) from None
+    except RepositoryUnavailable as error:
+        raise OperatorError(f"cannot write the restored database: {error}", "check the disk, and try again") from None
+    return report
+
+
+def _list_later_numbers(store: SegmentStore, start: RestoreStart, target: str) -> list[int]:
+    """Return the numbers after the backup; raises NotFoundError for a target that has nothing of this host."""
+    with suppress(FileNotFoundError):
+        numbers = store.list_numbers(start.segment.number)
+        if numbers or store.list_numbers(0):
+            return numbers
+    raise NotFoundError(
+        f"{target} has no segments in the folder {derive_stream_id(start.stream_key)}",
+        "name the target of the host that this backup is from",
+    )
+
+
+async def _replay(
+    directory: Path, manifest: Manifest, store: SegmentStore, numbers: list[int], start: SegmentLink, until: int | None
+) -> ReplayReport:
+    repository = str(directory / REPOSITORY)
+    await engine.upgrade(repository)
+    async with engine.opened(repository) as database:
+        replay = _Replay(database, FileReplay(directory, DomainId(bytes.fromhex(manifest.domain)), manifest.taken))
+        await replay.begin(manifest.taken)
+        chains = list(_list_chains(store, numbers))
+        # A chain that started after the requested time may belong to a history that replaced the requested one.
+        chains.sort(key=lambda candidate: until is not None and candidate.chain.time > until)
+        stopped_by = _describe_gap(numbers[0]) if numbers else None
+        for chain, chain_numbers, is_newest in chains:
+            try:
+                previous = start if chain.first_number <= start.number else NO_SEGMENT
+                is_reached = await replay.follow(_read_chain(store, chain_numbers, previous), until)
+                stopped_by = None if is_reached or (is_newest and replay.is_connected) else _OTHER_HISTORY
+            except ReplayStoppedError as error:
+                stopped_by = str(error)
+            if replay.is_connected:
+                break
+        return await replay.finish(stopped_by)
+
+
+def _list_chains(store: SegmentStore, numbers: Sequence[int]) -> Iterator[_ChainSegments]:
+    """Yield the chains that have an authentic segment among these numbers, newest first."""
+    is_newest = True
+    while (newest := store.read_newest(numbers)) is not None:
+        first = bisect_left(numbers, newest.segment.chain.first_number)
+        yield _ChainSegments(newest.segment.chain, numbers[first:], is_newest)
+        numbers, is_newest = numbers[:first], False
+
+
+def _read_chain(store: SegmentStore, numbers: Sequence[int], previous: SegmentLink) -> Iterator[Segment]:
+    """Yield the segments that follow one another; raises ReplayStoppedError at a gap."""
+    stored: StoredSegment | None = None
+    for number in numbers:
+        stored = store.read(number)
+        if stored is None:  # harmless if the next one continues the chain: the coordinator has skipped this number
+            continue
+        if stored.segment.previous != previous:
+            raise ReplayStoppedError(_describe_gap(max(previous.number + 1, stored.segment.chain.first_number)))
+        yield stored.segment
+        previous = stored.link
+    if stored is None:
+        raise ReplayStoppedError(_describe_gap(previous.number + 1))
+
+
+def _describe_gap(number: int) -> str:
+    return f"{format_segment_name(number)} is missing, damaged or forged"
+
+
+class _Replay:
+    """The database and the files of an unpacked backup, and how far they have come."""
+
+    def __init__(self, database: Database, files: FileReplay) -> None:
+        self._database = database
+        self._journal = SqlJournal(database)
+        self._files = files
+        self._checkpoint = JOURNAL_START
+        self._already_applied: set[bytes] = set()
+        """Digests of the changes that the backup has, but that later entries contain as well."""
+        self._waiting: deque[JournalEntry] = deque()
+        self._last_applied: JournalEntry | None = None
+        self._key_changes = self._keys_until = self._users_until = 0
+        self.is_connected = False
+        """Whether a chain has reached the backup's checkpoint. Nothing of a chain is applied before that."""
+
+    async def begin(self, taken: int) -> None:
+        """Read where the backup ends."""
+        self._keys_until = self._users_until = taken
+        self._checkpoint = await self._journal.read_newest() or JOURNAL_START
+        pending = self._journal.read_changes_after(self._checkpoint.position)
+        self._already_applied = {sha256(content) async for content in pending}
+        # Registers are shipped from the shared database, which can be ahead of this host's files.
+        with suppress(ReplayStoppedError):
+            self._files.apply({}, {row[0]: row[1] for row in await self._database.fetch(_SHARED_REGISTERS)}, 0)
+
+    async def follow(self, segments: Iterator[Segment], until: int | None) -> bool:
+        """Apply a chain from the backup's checkpoint on, and return whether it reached ``until``.
+
+        Raises ReplayStoppedError.
+        """
+        for segment in segments:
+            entries = self._select_new_entries(segment)
+            if not self.is_connected:
+                continue
+            for entry in entries:
+                if until is not None and entry.time > until:
+                    return await self._stop_at(until, segment)
+                self._waiting.append(entry)
+            if until is not None and segment.time > until:
+                if segment.is_complete:
+                    return await self._stop_at(until, segment)
+                await self._apply_waiting_entries()  # the next segment may still have entries from before that time
+                continue
+            await self._apply_segment(segment)
+        if self._waiting:
+            raise ReplayStoppedError("the next change of keys needs a version of the domain that the target lacks")
+        return False
+
+    async def finish(self, stopped_by: str | None) -> ReplayReport:
+        """Bring the rest of the database in line with what was applied."""
+        if self._last_applied is not None:
+            await self._journal.append([self._last_applied])
+            await self._journal.discard_pending()
+        for name, sealed in self._files.registers.items():
+            values = (parse_header(sealed).generation, sealed, name)
+            await self._database.write(partial(_execute, _UPDATE_REGISTER, values))
+        version = self._files.state.version
+        return ReplayReport(self._key_changes, self._keys_until, self._users_until, version, stopped_by)
+
+    def _select_new_entries(self, segment: Segment) -> Sequence[JournalEntry]:
+        if self.is_connected:
+            return segment.entries
+        checkpoints = [segment.after, *(entry.checkpoint for entry in segment.entries)]
+        for index, checkpoint in enumerate(checkpoints):
+            if _is_same_entry(checkpoint, self._checkpoint):
+                self.is_connected = True
+                return segment.entries[index:]
+        return ()
+
+    async def _apply_segment(self, segment: Segment) -> None:
+        try:
+            self._files.apply(segment.documents, segment.registers, segment.time)
+        except ReplayStoppedError:
+            # After an outage of the target, these entries can be hours older than the file that ends the restore.
+            await self._apply_waiting_entries()
+            raise
+        if segment.is_complete:
+            self._users_until = max(self._users_until, segment.time)
+        await self._apply_waiting_entries()
+        if segment.is_complete and not self._waiting:
+            self._keys_until = max(self._keys_until, segment.time)
+
+    async def _stop_at(self, until: int, first_later: Segment) -> bool:
+        await self._apply_waiting_entries()
+        if not self._waiting:
+            self._keys_until = until
+        if first_later.is_complete and not first_later.documents and not first_later.registers:
+            self._users_until = until
+        return True
+
+    async def _apply_waiting_entries(self) -> None:
+        """Apply the waiting entries up to the first one that uses a domain key which the documents do not have yet."""
+        if not self._waiting:
+            return
+        known_keys, checkpoint = self._files.list_domain_keys(), self._checkpoint
+        entries: list[JournalEntry] = []
+        is_intact = True
+        while self._waiting and _list_domain_keys(self._waiting[0]) <= known_keys:
+            entry = self._waiting.popleft()
+            is_intact = entry.previous == checkpoint.hash and entry.hash == journal.hash_entry(entry)
+            if not is_intact:
+                break
+            entries.append(entry)
+            checkpoint = entry.checkpoint
+        if entries:
+            await self._apply_entries(entries)
+        if not is_intact:
+            raise ReplayStoppedError(f"the journal was damaged after position {checkpoint.position}")
+
+    async def _apply_entries(self, entries: Sequence[JournalEntry]) -> None:
+        changes = [content for entry in entries for content in entry.changes]
+        changes = [content for content in changes if sha256(content) not in self._already_applied]
+        try:
+            await self._database.write(partial(_replay_all, changes))
+        except (ConflictError, DuplicateError, FormatError):
+            raise ReplayStoppedError(
+                f"a change after position {self._checkpoint.position} of the journal does not fit the keys; "
+                "somebody may have edited the database"
+            ) from None
+        self._last_applied = entries[-1]
+        self._checkpoint = entries[-1].checkpoint
+        self._key_changes += len(changes)
+        self._keys_until = max(self._keys_until, entries[-1].time)
+
+
+def _is_same_entry(first: Checkpoint, second: Checkpoint) -> bool:
+    # The first segment of a chain knows position and hash of the entry before it, but not its epoch.
+    return (first.position, first.hash) == (second.position, second.hash)
+
+
+def _list_domain_keys(entry: JournalEntry) -> set[bytes]:
+    """Return the domain keys under which an entry stores records."""
+    domain_keys: set[bytes] = set()
+    for content in entry.changes:
+        with suppress(FormatError):  # which the replay reports
+            match journal.CHANGE_CODEC.decode(content):
+                case journal.KeysChanged(change):
+                    domain_keys.update(key.head_domain_key for key in change.keys)
+                case journal.KeysRewrapped(keys):
+                    domain_keys.update(key.head_domain_key for key in keys)
+                case journal.KeyRemoved():
+                    pass
+    return domain_keys
+
+
+async def _replay_all(changes: Sequence[bytes], transaction: Transaction) -> None:
+    for content in changes:
+        await replay_change(content, transaction)
+
+
+async def _execute(statement: str, values: tuple[int, bytes, str], transaction: Transaction) -> None:
+    await transaction.execute(statement, values)

@@ -1,0 +1,156 @@
+"""Applies the domain documents and the registers of a continuous backup to an unpacked full backup."""
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from keystead.bootstrap.configured import operator_identity
+from keystead.core.domain import domain_token
+from keystead.core.domain.state import DomainState
+from keystead.errors import FormatError, Refusal, SealError
+from keystead.host import roles
+from keystead.host.data_directory import DOMAIN
+from keystead.host.system import HostDisk
+from keystead.identifiers import DomainId, ModuleId
+from keystead.persistence import sealed_file, shared_register
+from keystead.persistence.domain_directory import INSTALLING, DomainDirectory
+from keystead.primitives.labels import Label
+from keystead.primitives.randomness import SystemRandomness
+from keystead.services.coordinator.continuous_backup.host_files import REGISTER_ROLES
+
+_DOCUMENT_NAME: Final = re.compile(r"token-[0-9]{8}|promise-[0-9]{8}-[0-9a-f]{32}")
+_REGISTER_LABELS: Final = {shared_register.CREDENTIALS: Label.CREDENTIALS, shared_register.KEY_STORES: Label.KEY_STORES}
+_NEWER_BACKUP: Final = "later changes need a newer full backup"
+
+
+class ReplayStoppedError(Exception):
+    """The later changes cannot be applied to this backup. The message says why."""
+
+
+class _StagedDocuments:
+    """The domain's directory with further files that are only in memory, so that they can be verified first."""
+
+    def __init__(self, disk: HostDisk) -> None:
+        self.disk = disk
+        self.files: dict[str, bytes] = {}
+
+    def read(self, name: str) -> bytes | None:
+        return self.files.get(name) or self.disk.read(name)
+
+    def write(self, name: str, content: bytes) -> None:
+        self.files[name] = content
+
+    def remove(self, name: str) -> None:
+        self.files.pop(name, None)
+
+
+class FileReplay:
+    """The files of an unpacked backup, while segments are applied to them."""
+
+    def __init__(self, directory: Path, domain: DomainId, taken: int) -> None:
+        """``taken`` is the time of the full backup."""
+        self._directory = directory
+        self._documents = _StagedDocuments(HostDisk(directory / DOMAIN, public=True))
+        self._domain = DomainDirectory(self._documents, domain)
+        self._backup_state = self.state = self._domain.state
+        self._own_modules = _list_own_modules(directory, self.state)
+        self._register_times = dict.fromkeys(REGISTER_ROLES, taken)
+        self.registers: dict[str, bytes] = {}
+        """The registers that were replaced, by name."""
+
+    def list_domain_keys(self) -> set[bytes]:
+        """Return the domain keys that the documents know, also dropped ones and one that is being added."""
+        known = {key.id for key in self.state.domain_keys} | {key.id for key in self.state.dropped}
+        return known | _list_added_keys(self._documents.disk.read(INSTALLING), self.state)
+
+    def apply(self, documents: Mapping[str, bytes], registers: Mapping[str, bytes], time: int) -> None:
+        """Apply all files of a segment, or none and raise ReplayStoppedError. Do not call it again after that."""
+        state = self._stage_documents(documents)
+        newer = {name: sealed for name, sealed in registers.items() if self._is_newer_register(name, sealed, time)}
+        for name, sealed in newer.items():
+            self._require_key(name, sealed)
+        for name, content in self._documents.files.items():
+            self._documents.disk.write(name, content)
+        self._documents.files.clear()
+        for name, sealed in newer.items():
+            self._open_role_disk(name).write(sealed_file.sealed_file(name), sealed)
+            self._register_times[name] = time
+        self.state = state
+        self.registers |= newer
+
+    def _stage_documents(self, documents: Mapping[str, bytes]) -> DomainState:
+        """Verify new documents, and return the state that they lead to."""
+        if not documents:
+            return self.state
+        for name in filter(_DOCUMENT_NAME.fullmatch, documents):
+            present = self._documents.read(name)
+            if present is None:
+                self._documents.write(name, documents[name])
+            elif name.startswith("token-") and present != documents[name]:
+                raise ReplayStoppedError(f"the domain in the target has another {name} than the full backup")
+        try:
+            self._domain.refresh()
+        except Refusal as refusal:
+            raise ReplayStoppedError(f"a document of the domain is invalid: {refusal}") from None
+        state = self._domain.state
+        self._require_usable_modules(state)
+        # Records may already use the key of an unfinished installation. Any other one is better requested again.
+        if _list_added_keys(documents.get(INSTALLING), state):
+            self._documents.write(INSTALLING, documents[INSTALLING])
+        return state
+
+    def _require_usable_modules(self, state: DomainState) -> None:
+        # A drop renews the modules' sealing keys, and the new ones are never shipped.
+        if {key.id for key in state.dropped} - {key.id for key in self._backup_state.dropped}:
+            raise ReplayStoppedError(f"a domain key was dropped; {_NEWER_BACKUP}")
+        if self._own_modules and self._own_modules.isdisjoint(state.active):
+            raise ReplayStoppedError(f"all modules of the full backup were removed; {_NEWER_BACKUP}")
+
+    def _is_newer_register(self, name: str, sealed: bytes, time: int) -> bool:
+        if name not in REGISTER_ROLES:
+            return False
+        present = self._open_role_disk(name).read(sealed_file.sealed_file(name))
+        if present is None:
+            return time > self._register_times[name]
+        try:
+            new_generation, old_generation = (sealed_file.parse_header(file).generation for file in (sealed, present))
+        except FormatError:
+            raise ReplayStoppedError(f"the register {name} is damaged") from None
+        # The time decides for registers that no hosts share, whose generation can stay 0.
+        return sealed != present and (new_generation, time) > (old_generation, self._register_times[name])
+
+    def _require_key(self, name: str, sealed: bytes) -> None:
+        disk = self._open_role_disk(name)
+        stopped = ReplayStoppedError(f"the register {name} has a new key, as after replace-keys; {_NEWER_BACKUP}")
+        if not any(map(disk.read, sealed_file.key_files(name))):
+            raise stopped
+        try:
+            sealed_file.SealedFile(disk, name, _REGISTER_LABELS[name], SystemRandomness()).opened(sealed)
+        except (FormatError, SealError):
+            raise stopped from None
+
+    def _open_role_disk(self, name: str) -> HostDisk:
+        return HostDisk(self._directory / REGISTER_ROLES[name])
+
+
+def _list_own_modules(directory: Path, state: DomainState) -> set[ModuleId]:
+    """Return the members whose files are in a data directory."""
+    link_key = directory / roles.operator_key_file(roles.LINK)
+    # The domain knows a host by the name of its link. A host that got its name later has modules without it.
+    link = state.operator(operator_identity(str(link_key)).operator) if link_key.exists() else None
+    prefix = "" if link is None else f"{link.name}-"
+    members = {member.name: member.id for member in state.members}
+    found = (members.get(prefix + path.name) or members.get(path.name) for path in directory.glob("module-*"))
+    return set(filter(None, found))
+
+
+def _list_added_keys(token: bytes | None, state: DomainState) -> set[bytes]:
+    """Return the domain keys that a token would add to a state. The coordinator verifies the token before its use."""
+    try:
+        successor = None if token is None else domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(token).body)
+    except FormatError:
+        return set()
+    if successor is None or successor.state.version != state.version + 1:
+        return set()
+    return {key.id for key in successor.state.domain_keys} - {key.id for key in state.domain_keys}

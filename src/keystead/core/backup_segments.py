@@ -1,0 +1,95 @@
+"""Segments of a continuous backup: their content and their encryption (``spec/continuous-backup.md``)."""
+
+from typing import Final
+
+import msgspec
+
+from keystead.core.encoding import StrictCodec
+from keystead.core.journal import Checkpoint, JournalEntry
+from keystead.errors import FormatError
+from keystead.primitives.labels import Label
+from keystead.primitives.sealing import NONCE, OVERHEAD, derive, seal, unseal
+
+STREAM_KEY_BYTES: Final = 32
+MAX_SEGMENT_BYTES: Final = 128 * 1024 * 1024
+JOURNAL_START: Final = Checkpoint(0, 0, b"")
+"""The checkpoint that the first entry of a journal follows."""
+_STREAM_ID_BYTES: Final = 16
+_FORMAT: Final = b"\x01"
+_HEADER_BYTES: Final = len(_FORMAT) + NONCE
+
+
+class SegmentLink(msgspec.Struct, frozen=True, array_like=True):
+    """Identifies a stored segment, and with it the chain up to that segment."""
+
+    number: int
+    hash: bytes
+
+
+NO_SEGMENT: Final = SegmentLink(0, b"")
+
+
+class Chain(msgspec.Struct, frozen=True, array_like=True):
+    """An unbroken series of segments. A new one starts whenever the database does not continue the last one."""
+
+    first_number: int
+    time: int
+    base_position: int
+    """The position in the journal after which its entries start."""
+    follows_rollback: bool
+    """Whether the chain before it has newer users, key stores or domain documents than the host had at its start."""
+
+
+class Segment(msgspec.Struct, frozen=True, array_like=True):
+    """What has changed on a host since the previous segment."""
+
+    chain: Chain
+    previous: SegmentLink
+    time: int
+    """When its content was read, in milliseconds since the Unix epoch."""
+    after: Checkpoint
+    entries: tuple[JournalEntry, ...]
+    is_complete: bool
+    """False while the chain is still catching up with the host."""
+    domain_version: int
+    generations: dict[str, int]
+    """The generation of each register. Like ``domain_version``, this is the newest in the chain so far."""
+    documents: dict[str, bytes]
+    """Files of the domain's directory, by name."""
+    registers: dict[str, bytes]
+    """Sealed registers, by name."""
+
+    @property
+    def checkpoint(self) -> Checkpoint:
+        """The newest journal entry in the chain so far."""
+        return self.entries[-1].checkpoint if self.entries else self.after
+
+
+SEGMENT_CODEC: Final[StrictCodec[Segment]] = StrictCodec(Segment, "a segment of a continuous backup")
+
+
+def derive_stream_id(stream_key: bytes) -> str:
+    """Return the name of the folder that has the segments under this key."""
+    stream_id = bytearray(_STREAM_ID_BYTES)
+    derive(stream_key, Label.BACKUP_STREAM_ID, b"", stream_id)
+    return stream_id.hex()
+
+
+def seal_segment(stream_key: bytes, number: int, segment: Segment, nonce: bytes) -> bytes:
+    """Return a segment as it is stored under this number. ``nonce`` must be 16 fresh random bytes."""
+    content = SEGMENT_CODEC.encode(segment)
+    return _FORMAT + nonce + seal(stream_key, Label.BACKUP_SEGMENT, nonce, content, _build_associated_data(number))
+
+
+def open_segment(stream_key: bytes, number: int, stored: bytes) -> Segment:
+    """Return the segment that was stored under this number; raises FormatError, SealError."""
+    if stored[: len(_FORMAT)] != _FORMAT or not _HEADER_BYTES + OVERHEAD <= len(stored) <= MAX_SEGMENT_BYTES:
+        raise FormatError("not a segment of a continuous backup")
+    nonce, ciphertext = stored[len(_FORMAT) : _HEADER_BYTES], stored[_HEADER_BYTES:]
+    content = unseal(stream_key, Label.BACKUP_SEGMENT, nonce, ciphertext, _build_associated_data(number))
+    return SEGMENT_CODEC.decode(content)
+
+
+def _build_associated_data(number: int) -> bytes:
+    # With the number, the target cannot pass off an old segment as the newest one.
+    return _FORMAT + number.to_bytes(8, "big")

@@ -1,0 +1,91 @@
+"""A backup target in a bucket of Amazon S3, or of a storage system that speaks its protocol."""
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from typing import Any, Final
+
+import boto3
+from botocore.config import Config
+from botocore.exceptions import BotoCoreError, ClientError
+
+from keystead.errors import PeerUnavailable
+from keystead.services.coordinator.continuous_backup.state_files import S3Settings
+
+_CONFIG: Final = Config(
+    connect_timeout=5,
+    read_timeout=20,
+    retries={"mode": "standard", "total_max_attempts": 2},
+    # AWS_ENDPOINT_URL_S3 may name Keystead's own storage service.
+    ignore_configured_endpoint_urls=True,
+)
+_NOT_FOUND_CODES: Final = frozenset({"NoSuchKey", "404"})
+"""A response to HEAD has no error code, so boto3 reports its status."""
+
+
+class BucketTarget:
+    """The objects of one stream. See ``Target`` for the methods."""
+
+    def __init__(self, bucket: str, prefix: str, settings: S3Settings) -> None:
+        """``prefix`` ends with a slash. Raises PeerUnavailable if the settings are invalid."""
+        self._bucket = bucket
+        self._prefix = prefix
+        with _convert_errors():
+            self._client: Any = boto3.Session().client(  # its methods are created at run time
+                "s3",
+                region_name=settings.region,
+                endpoint_url=settings.endpoint,
+                verify=settings.ca_bundle or True,
+                aws_access_key_id=settings.access_key_id,
+                aws_secret_access_key=settings.secret_access_key,
+                config=_CONFIG,
+            )
+
+    def list_names(self, after: str) -> list[str]:
+        """Return the names that sort after this one."""
+        pages = self._client.get_paginator("list_objects_v2").paginate(
+            Bucket=self._bucket, Prefix=self._prefix, StartAfter=self._prefix + after
+        )
+        with _convert_errors():
+            return [entry["Key"].removeprefix(self._prefix) for page in pages for entry in page.get("Contents", ())]
+
+    def exists(self, name: str) -> bool:
+        """Return whether there is such an object."""
+        try:
+            with _convert_errors():
+                self._client.head_object(Bucket=self._bucket, Key=self._prefix + name)
+        except _NoSuchObjectError:
+            return False
+        return True
+
+    def read(self, name: str, max_bytes: int) -> bytes | None:
+        """Return the beginning of an object, or None."""
+        try:
+            with _convert_errors():
+                response = self._client.get_object(Bucket=self._bucket, Key=self._prefix + name)
+                with closing(response["Body"]) as body:
+                    return bytes(body.read() if response["ContentLength"] <= max_bytes else body.read(max_bytes))
+        except _NoSuchObjectError:
+            return None
+
+    def create(self, name: str, content: bytes) -> None:
+        """Store a new object."""
+        with _convert_errors():
+            self._client.put_object(Bucket=self._bucket, Key=self._prefix + name, Body=content, IfNoneMatch="*")
+
+
+class _NoSuchObjectError(PeerUnavailable):
+    """The object does not exist."""
+
+
+@contextmanager
+def _convert_errors() -> Iterator[None]:
+    """Raise PeerUnavailable for the client's errors."""
+    try:
+        yield
+    except ClientError as error:
+        is_missing = error.response.get("Error", {}).get("Code") in _NOT_FOUND_CODES
+        raise (_NoSuchObjectError if is_missing else PeerUnavailable)(str(error)) from None
+    except (BotoCoreError, ValueError) as error:
+        raise PeerUnavailable(str(error)) from None
+    except KeyError as error:
+        raise PeerUnavailable(f"the response of the S3 server lacks {error}") from None

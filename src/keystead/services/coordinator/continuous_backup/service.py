@@ -1,0 +1,95 @@
+"""Runs a shipper while the coordinator's directory has settings for one, and reports how it is doing."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
+from typing import Final
+
+from keystead.core import metrics
+from keystead.core.ports import Clock, Disk
+from keystead.errors import KeysteadError
+from keystead.services.coordinator.continuous_backup import state_files
+from keystead.services.coordinator.continuous_backup.shipper import Shipper
+from keystead.services.coordinator.continuous_backup.state_files import BackupSettings
+from keystead.services.coordinator.installation.coordinator import Reporter
+
+SHIP_INTERVAL_SECONDS: Final = 5.0
+POLL_INTERVAL_SECONDS: Final = 0.5
+"""How often the files that commands write are read, so that these take effect without a restart."""
+
+
+class ContinuousBackup:
+    """The continuous backup of one host, which may be switched on, off or to another target at any time."""
+
+    def __init__(
+        self, disk: Disk, build_shipper: Callable[[BackupSettings], Awaitable[Shipper]], clock: Clock, report: Reporter
+    ) -> None:
+        """``disk`` is the coordinator's directory."""
+        self._disk = disk
+        self._build_shipper = build_shipper
+        self._clock = clock
+        self._report = report
+        self._is_enabled = False
+        self._enabled_at = 0
+        self._is_failing = False
+        self._shipper: Shipper | None = None
+
+    def samples(self) -> Iterator[metrics.Sample]:
+        """Yield the metrics; there are none while continuous backup is off."""
+        if not self._is_enabled:
+            return
+        shipper = self._shipper
+        complete_at = self._enabled_at if shipper is None else shipper.complete_at
+        yield metrics.CONTINUOUS_BACKUP_LAG.sample(max(self._clock.now() - complete_at, 0) / 1000)
+        yield metrics.CONTINUOUS_BACKUP_FAILING.sample(self._is_failing)
+        yield metrics.CONTINUOUS_BACKUP_NEEDS_FULL.sample(shipper is not None and shipper.needs_full_backup)
+        yield metrics.CONTINUOUS_BACKUP_HOST_ROLLED_BACK.sample(shipper is not None and shipper.was_rolled_back)
+
+    async def run(self) -> None:
+        """Follow the settings until cancelled."""
+        while True:
+            settings = self._read(state_files.SETTINGS)
+            self._is_enabled, self._enabled_at = settings is not None, self._clock.now()
+            self._shipper, self._is_failing = None, False
+            # A task of its own, so that new settings also replace a shipper whose target hangs.
+            shipping = None if settings is None else asyncio.create_task(self._ship_forever(settings))
+            try:
+                await self._wait_for_change(state_files.SETTINGS, settings)
+            finally:
+                if shipping is not None:
+                    shipping.cancel()
+
+    async def _ship_forever(self, settings: bytes) -> None:
+        while True:
+            last_full_backup = self._read(state_files.LAST_FULL_BACKUP)
+            try:
+                has_backlog = not await self._ship_once(settings)
+            except Exception as error:  # noqa: BLE001 - whatever a target provokes, the next round must still run
+                is_expected = isinstance(error, KeysteadError | OSError)
+                self._report("continuous_backup_failed", reason=str(error) if is_expected else type(error).__name__)
+                self._is_failing, has_backlog = True, False
+            else:
+                self._is_failing = False
+            with suppress(TimeoutError):
+                async with asyncio.timeout(POLL_INTERVAL_SECONDS if has_backlog else SHIP_INTERVAL_SECONDS):
+                    await self._wait_for_change(state_files.LAST_FULL_BACKUP, last_full_backup)
+
+    async def _ship_once(self, settings: bytes) -> bool:
+        if self._shipper is None:
+            decoded = state_files.decode_state_file(state_files.SETTINGS, settings, BackupSettings)
+            self._shipper = await self._build_shipper(decoded)
+        try:
+            return await self._shipper.ship()
+        finally:
+            await self._shipper.check_full_backup()
+
+    async def _wait_for_change(self, name: str, content: bytes | None) -> None:
+        while self._read(name) == content:  # noqa: ASYNC110 - another process writes it
+            await asyncio.sleep(POLL_INTERVAL_SECONDS)
+
+    def _read(self, name: str) -> bytes | None:
+        """Return a file's content. One that cannot be read counts as damaged, which is reported, and not as missing."""
+        try:
+            return self._disk.read(name)
+        except OSError:
+            return b""

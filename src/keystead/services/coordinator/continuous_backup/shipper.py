@@ -1,0 +1,319 @@
+"""Writes the changes of one host to its target, and uses the target as evidence of a rollback."""
+
+import asyncio
+import threading
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from concurrent.futures import Future
+from contextlib import suppress
+from functools import partial
+from typing import Final, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.core.backup_segments import JOURNAL_START, NO_SEGMENT, Chain, Segment, derive_stream_id
+from keystead.core.journal import Checkpoint, JournalEntry
+from keystead.core.ports import Clock, Disk, Randomness
+from keystead.errors import ChangesStopped, FormatError, KeysteadError
+from keystead.persistence.database import Database
+from keystead.persistence.domain_directory import INSTALLING
+from keystead.persistence.journal import SqlJournal, contains
+from keystead.persistence.lost_changes import Verdict, check_evidence, summarize_losses
+from keystead.persistence.sealed_file import parse_header
+from keystead.primitives.sealing import NONCE
+from keystead.services.coordinator.continuous_backup import state_files
+from keystead.services.coordinator.continuous_backup.host_files import HostFiles
+from keystead.services.coordinator.continuous_backup.state_files import BackupSettings, FullBackupRecord, Progress
+from keystead.services.coordinator.continuous_backup.targets import SegmentStore, StoredSegment
+from keystead.services.coordinator.installation.coordinator import Reporter
+
+T = TypeVar("T")
+
+HEARTBEAT_INTERVAL_MS: Final = 60_000
+"""An idle host writes an empty segment this often, so that a restore can tell an idle host from missing segments."""
+BATCH_BYTES: Final = 8 * 1024 * 1024
+"""Once a segment has this much of entries, or of documents, the rest goes into the next one."""
+
+
+class ShipperContext(msgspec.Struct, frozen=True, kw_only=True):
+    """The parts of the coordinator that a shipper uses."""
+
+    database: Database
+    disk: Disk
+    """The coordinator's directory."""
+    host: str
+    is_member: Callable[[], Awaitable[bool]]
+    """Returns whether the domain still lists this coordinator."""
+    clock: Clock
+    randomness: Randomness
+    report: Reporter
+
+
+class Shipper:
+    """Ships to one target. Used on the event loop, by one task."""
+
+    def __init__(
+        self, settings: BackupSettings, store: SegmentStore, files: HostFiles, context: ShipperContext
+    ) -> None:
+        self._store = store
+        self._files = files
+        self._context = context
+        self._report = context.report
+        self._journal = SqlJournal(context.database)
+        stream_id = derive_stream_id(settings.stream_key)
+        self._progress = Progress(stream_id, NO_SEGMENT, settings.written, settings.written)
+        stored = self._read_state_file(state_files.PROGRESS, Progress)
+        if stored is not None and stored.stream_id == stream_id:
+            self._progress = replace(stored, settings_written=settings.written)
+        self.complete_at = self._progress.complete_at
+        """When the target last had everything, in milliseconds since the Unix epoch."""
+        self.needs_full_backup = False
+        """Whether the last full backup and the target together no longer reach the present."""
+        self.was_rolled_back = False
+        """Whether the target showed that users or the domain went back in time, after the last full backup."""
+        self._is_synchronized = False
+        self._has_reported_loss = False
+        self._rollback_found = False
+        self._last: StoredSegment | None = None
+        """The segment that the next one continues; None if the next one starts a chain."""
+        self._next_number = 1
+        self._shipped_files: dict[str, bytes] = {}
+        """The last shipped content of the files that change in place."""
+
+    async def ship(self) -> bool:
+        """Write a segment if one is due; return whether the target has everything now.
+
+        Raises KeysteadError and OSError. The next call then starts by reading the target again.
+        """
+        last, was_synchronized, self._is_synchronized = self._last, self._is_synchronized, False
+        if not was_synchronized or last is None or not await run_in_thread(self._store.exists, last.link.number):
+            await self._synchronize()
+        segment = await self._build_segment()
+        if segment is None:
+            return False
+        try:
+            # Files wait until the entries have caught up, so that no restore has users from later than its keys.
+            segment = await self._add_files(segment) if segment.is_complete else segment
+        except (KeysteadError, OSError):
+            if segment.entries:  # keys are saved even while the files cannot be read
+                await self._write(replace(segment, is_complete=False))
+            raise
+        if self._is_due(segment):
+            await self._write(segment)
+        if segment.is_complete:
+            self.complete_at = segment.time
+        self._is_synchronized = True
+        return segment.is_complete
+
+    async def check_full_backup(self) -> None:
+        """Update ``needs_full_backup`` and ``was_rolled_back``; raises KeysteadError, OSError."""
+        record = self._read_state_file(state_files.LAST_FULL_BACKUP, FullBackupRecord)
+        if record is not None and record.stream_id != self._progress.stream_id:
+            record = None
+        chain = None if self._last is None else self._last.segment.chain
+        self.was_rolled_back = self._rollback_found or (
+            chain is not None and chain.follows_rollback and (record is None or record.taken < chain.time)
+        )
+        self.needs_full_backup = record is None or self.was_rolled_back or not await self._can_continue(record, chain)
+
+    async def _can_continue(self, record: FullBackupRecord, chain: Chain | None) -> bool:
+        if not record.has_current_keys(self._files.read_state(), await self._files.read_registers()):
+            return False
+        position = record.checkpoint.position
+        if chain is not None and position < chain.base_position:
+            return False
+        is_pruned = position < max(await self._journal.read_oldest_position(), 1)
+        return is_pruned or await contains(self._context.database, record.checkpoint)
+
+    async def _synchronize(self) -> None:
+        """Find out where the target ends, and whether this host continues it."""
+        if self._has_reported_loss:
+            await self._require_no_losses()
+        own = self._progress.segment
+        numbers = await run_in_thread(self._store.list_numbers, max(own.number - 1, 0))
+        newest = await run_in_thread(self._store.read_newest, numbers)
+        try:
+            is_continued = newest is not None and await self._check_database(newest)
+        finally:  # lost keys and lost users are reported independently
+            if newest is not None and newest.link != own and await self._is_newer_than_host(newest.segment):
+                self._rollback_found = True
+                self._report("host_rolled_back", backup_time=newest.segment.time)
+        is_continued = is_continued and not self._rollback_found
+        if not is_continued and own != NO_SEGMENT:
+            reason = "the target has lost segments" if newest is None else "this host does not continue the target"
+            self._report("backup_chain_ended", reason=reason)
+        self._last, self._shipped_files = newest if is_continued else None, {}
+        self._next_number = max(own.number, 0 if newest is None else newest.link.number) + 1
+        taken = set(numbers)
+        while self._next_number in taken:  # by files that are not authentic, which are never replaced either
+            self._next_number += 1
+
+    async def _is_newer_than_host(self, segment: Segment) -> bool:
+        """Whether a segment that this host does not remember has users, key stores or a domain that it lacks."""
+        own = self._progress
+        # A crash loses the progress of one segment at most. If more are unknown, the host's files are from back then,
+        # even if new changes have raised their generations since.
+        is_snapshot = own.segment != NO_SEGMENT and segment.previous.number > own.segment.number
+        generations = own.generations if is_snapshot else _list_generations(await self._files.read_registers())
+        has_newer_register = any(newest > generations.get(name, 0) for name, newest in segment.generations.items())
+        return has_newer_register or segment.domain_version > self._files.read_state().version
+
+    async def _check_database(self, newest: StoredSegment) -> bool:
+        """Return whether the journal continues a chain; raises ChangesStopped if it has lost changes of the chain."""
+        checkpoint, database = newest.segment.checkpoint, self._context.database
+        if checkpoint.position == 0:
+            return await self._journal.read_oldest_position() <= 1
+        if await contains(database, checkpoint):
+            return True
+        if await self._context.is_member():
+            evidence = _ChainEvidence(self._store, newest)
+            comparison = await check_evidence(database, evidence, f"the backup target of {self._context.host}")
+            self._has_reported_loss = comparison.verdict is Verdict.ROLLED_BACK
+        # A new chain would hide this one, which may be the only evidence if the host is rolled back again.
+        await self._require_no_losses()
+        return False
+
+    async def _require_no_losses(self) -> None:
+        if await summarize_losses(self._context.database) is not None:
+            raise ChangesStopped("the database has lost changes, and the backup waits until that is resolved")
+        self._has_reported_loss = False
+
+    async def _build_segment(self) -> Segment | None:
+        """Return the next segment without files; None if the journal no longer continues the chain."""
+        last = None if self._last is None else self._last.segment
+        await self._journal.sequence(self._context.clock.now())
+        batch = await self._read_entries(None if last is None else last.checkpoint)
+        if batch is None:
+            return None
+        after, entries, is_complete = batch
+        now = self._context.clock.now()
+        return Segment(
+            chain=Chain(self._next_number, now, after.position, self._rollback_found) if last is None else last.chain,
+            previous=NO_SEGMENT if self._last is None else self._last.link,
+            time=now,
+            after=after,
+            entries=entries,
+            is_complete=is_complete,
+            domain_version=0 if last is None else last.domain_version,
+            generations={} if last is None else last.generations,
+            documents={},
+            registers={},
+        )
+
+    async def _add_files(self, segment: Segment) -> Segment:
+        """Add the changed files. They are read after the entries, so that they have the domain keys that these use."""
+        version, documents, is_complete = self._read_documents(segment.domain_version)
+        registers = self._select_changed(await self._files.read_registers()) if is_complete else {}
+        return replace(
+            segment,
+            time=self._context.clock.now(),
+            is_complete=is_complete,
+            domain_version=version,
+            generations=segment.generations | _list_generations(registers),
+            documents=documents,
+            registers=registers,
+        )
+
+    async def _read_entries(self, after: Checkpoint | None) -> tuple[Checkpoint, tuple[JournalEntry, ...], bool] | None:
+        """Return the checkpoint that a batch of entries follows, the batch, and whether it reaches the present.
+
+        Without a checkpoint, the batch starts at the oldest entry. Returns None if the journal lacks it.
+        """
+        newest = await self._journal.read_newest() or JOURNAL_START
+        entries: list[JournalEntry] = []
+        reached, size = after or JOURNAL_START, 0
+        while reached != newest and size < BATCH_BYTES:
+            batch = await self._journal.read_durable(None if reached == JOURNAL_START else reached)
+            if not batch:
+                return None
+            entries += batch
+            reached, size = batch[-1].checkpoint, size + sum(len(entry.content) for entry in batch)
+            newest = reached if reached.position > newest.position else newest
+        if not entries:
+            return reached, (), True
+        first = entries[0]
+        if after is not None and first.previous != after.hash:
+            return None
+        return after or Checkpoint(first.epoch, first.position - 1, first.previous), tuple(entries), reached == newest
+
+    def _read_documents(self, version: int) -> tuple[int, dict[str, bytes], bool]:
+        """Return the version that a batch of documents reaches, the batch, and whether that is the newest version."""
+        # Read first: a later token may replace it only after it was published as installed.
+        installing = self._files.read_installing()
+        newest = self._files.read_state().version
+        documents = {} if installing is None else self._select_changed({INSTALLING: installing})
+        while version < newest and sum(map(len, documents.values())) < BATCH_BYTES:
+            version += 1
+            documents |= self._files.read_version(version)
+        return version, documents, version >= newest
+
+    def _select_changed(self, files: Mapping[str, bytes]) -> dict[str, bytes]:
+        return {name: content for name, content in files.items() if self._shipped_files.get(name) != content}
+
+    def _is_due(self, segment: Segment) -> bool:
+        if self._last is None or not self._last.segment.is_complete:
+            return True
+        has_changes = bool(segment.entries or segment.documents or segment.registers)
+        return has_changes or abs(segment.time - self._last.segment.time) >= HEARTBEAT_INTERVAL_MS
+
+    async def _write(self, segment: Segment) -> None:
+        nonce = self._context.randomness.token(NONCE)
+        self._last = await run_in_thread(self._store.write, self._next_number, segment, nonce)
+        self._next_number += 1
+        self._rollback_found = False  # the chain records it from now on
+        self._shipped_files |= segment.registers
+        if segment.is_complete and INSTALLING in segment.documents:
+            self._shipped_files[INSTALLING] = segment.documents[INSTALLING]
+        complete_at = segment.time if segment.is_complete else self.complete_at
+        self._progress = replace(
+            self._progress, segment=self._last.link, complete_at=complete_at, generations=segment.generations
+        )
+        await asyncio.to_thread(self._context.disk.write, state_files.PROGRESS, msgspec.json.encode(self._progress))
+
+    def _read_state_file(self, name: str, kind: type[T]) -> T | None:
+        """Return a file's content; None if it is missing or damaged, since shipping works without it."""
+        with suppress(FormatError):
+            return state_files.decode_state_file(name, self._context.disk.read(name) or b"", kind)
+        return None
+
+
+class _ChainEvidence:
+    """The journal entries in one chain of the target, back to its start or to a segment that is not authentic."""
+
+    def __init__(self, store: SegmentStore, newest: StoredSegment) -> None:
+        self._store = store
+        self._newest = newest.segment
+
+    async def read_newest_first(self) -> AsyncIterator[JournalEntry]:
+        """Yield the entries from the newest to the oldest."""
+        segment = self._newest
+        while True:
+            for entry in reversed(segment.entries):
+                yield entry
+            link = segment.previous
+            stored = None if link == NO_SEGMENT else await run_in_thread(self._store.read, link.number)
+            if stored is None or stored.link != link:
+                return
+            segment = stored.segment
+
+
+def _list_generations(registers: Mapping[str, bytes]) -> dict[str, int]:
+    return {name: parse_header(sealed).generation for name, sealed in registers.items()}
+
+
+async def run_in_thread(function: Callable[..., T], *arguments: object) -> T:
+    """Run a blocking call in a daemon thread.
+
+    A network file system can block for ever, and the process would wait for a thread of the default executor at exit.
+    """
+    future: Future[T] = Future()
+    future.set_running_or_notify_cancel()
+    threading.Thread(target=_resolve, args=(future, partial(function, *arguments)), daemon=True).start()
+    return await asyncio.wrap_future(future)
+
+
+def _resolve(future: Future[T], call: Callable[[], T]) -> None:
+    try:
+        future.set_result(call())
+    except Exception as error:  # noqa: BLE001 - raised again in the task that waits
+        future.set_exception(error)

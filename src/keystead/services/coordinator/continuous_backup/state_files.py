@@ -1,0 +1,107 @@
+"""The JSON files in the coordinator's directory that configure a continuous backup and record its progress."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Annotated, Final, TypeAlias, TypeVar
+
+import msgspec
+
+from keystead.core.backup_segments import STREAM_KEY_BYTES, SegmentLink
+from keystead.core.domain.state import DomainState
+from keystead.core.journal import Checkpoint
+from keystead.errors import FormatError
+from keystead.persistence.sealed_file import parse_header
+
+T = TypeVar("T")
+StreamKey: TypeAlias = Annotated[bytes, msgspec.Meta(min_length=STREAM_KEY_BYTES, max_length=STREAM_KEY_BYTES)]
+
+SETTINGS: Final = "continuous-backup.settings"
+PROGRESS: Final = "continuous-backup.progress"
+LAST_FULL_BACKUP: Final = "continuous-backup.last-full"
+START: Final = "continuous-backup.start"
+HOST_ONLY_FILES: Final = frozenset({SETTINGS, PROGRESS, LAST_FULL_BACKUP})
+"""Left out of full backups, so that a restored copy never writes to the target of the original."""
+
+
+@dataclass(frozen=True)
+class S3Settings:
+    """How to reach a bucket."""
+
+    access_key_id: str
+    secret_access_key: str = field(repr=False)
+    region: str
+    endpoint: str | None = None
+    """None for Amazon S3."""
+    ca_bundle: str | None = None
+    """PEM file with the authorities of the endpoint's certificate; None for the usual ones."""
+
+
+@dataclass(frozen=True)
+class BackupSettings:
+    """Where a host ships its changes, and under which key."""
+
+    stream_key: StreamKey = field(repr=False)
+    target: str
+    """An absolute path, or ``s3://BUCKET/PREFIX``."""
+    s3: S3Settings | None
+    written: int
+    """When the command wrote these settings, in milliseconds since the Unix epoch."""
+    register_copies: str | None = None
+    """Folder with a subfolder for each role that copies its register there; None to read the roles' own files."""
+
+
+class Progress(msgspec.Struct, frozen=True):
+    """The last segment that the target accepted."""
+
+    stream_id: str
+    segment: SegmentLink
+    complete_at: int
+    """When the target last had everything."""
+    settings_written: int
+    """Identifies the settings that were used, for the command that waits for them to work."""
+    generations: dict[str, int] = {}
+    """The generation of each register in the chain up to that segment."""
+
+
+@dataclass(frozen=True)
+class RestoreStart:
+    """What a restore needs to find and open the changes after a full backup."""
+
+    stream_key: StreamKey = field(repr=False)
+    segment: SegmentLink
+    """The full backup has everything that is in this segment and in those before it."""
+
+
+class FullBackupRecord(msgspec.Struct, frozen=True):
+    """What the last full backup of this host depends on."""
+
+    stream_id: str
+    taken: int
+    checkpoint: Checkpoint
+    domain_parts: frozenset[str]
+    register_keys: dict[str, bytes]
+
+    def has_current_keys(self, state: DomainState, registers: Mapping[str, bytes]) -> bool:
+        """Whether the files in the backup still work with this domain and these sealed registers."""
+        has_register_keys = list_register_keys(registers).items() <= self.register_keys.items()
+        return has_register_keys and self.domain_parts <= list_domain_parts(state)
+
+
+def list_domain_parts(state: DomainState) -> frozenset[str]:
+    """Return the ids of the domain keys, modules and operators: a full backup is outdated once one is removed."""
+    domain_keys = {key.id.hex() for key in state.domain_keys}
+    modules = {member.id.hex() for member in state.members}
+    return frozenset(domain_keys | modules | {operator.id.hex() for operator in state.operators})
+
+
+def list_register_keys(registers: Mapping[str, bytes]) -> dict[str, bytes]:
+    """Return the id of the key of each sealed register; raises FormatError."""
+    return {name: parse_header(sealed).key_id for name, sealed in registers.items()}
+
+
+def decode_state_file(name: str, content: bytes, kind: type[T]) -> T:
+    """Decode one of these files; raises FormatError, which does not repeat the content."""
+    try:
+        return msgspec.json.decode(content, type=kind)
+    except msgspec.DecodeError:
+        raise FormatError(f"the file {name} is damaged") from None

@@ -1,0 +1,115 @@
+"""Stores segments in a target, and reads back only those that are authentic."""
+
+import errno
+import os
+import re
+import stat
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple, Protocol
+
+from keystead.core.backup_segments import MAX_SEGMENT_BYTES, Segment, SegmentLink, open_segment, seal_segment
+from keystead.core.ports import Disk
+from keystead.errors import FormatError, SealError
+from keystead.primitives.digest import sha256
+
+_SEGMENT_NAME: Final = re.compile(r"([0-9]{16})\.segment")
+
+
+class Target(Protocol):
+    """The folder of one stream. All methods block, and raise OSError or PeerUnavailable."""
+
+    def list_names(self, after: str) -> Iterable[str]:
+        """Return the names of the files that sort after this one, in any order."""
+
+    def exists(self, name: str) -> bool:
+        """Return whether there is a file of this name."""
+
+    def read(self, name: str, max_bytes: int) -> bytes | None:
+        """Return at most the first ``max_bytes`` of a file; None if there is no such file."""
+
+    def create(self, name: str, content: bytes) -> None:
+        """Store a new file durably; fails if the name is taken."""
+
+
+class DirectoryTarget:
+    """A folder on another disk or on a network file system."""
+
+    def __init__(self, folder: Path, open_disk: Callable[[Path], Disk]) -> None:
+        """The folder is never created here: if it is missing, its file system is probably not mounted."""
+        self._folder = folder
+        self._disk = open_disk(folder)
+
+    def list_names(self, after: str) -> list[str]:
+        """See ``Target``."""
+        return [path.name for path in self._folder.iterdir() if path.name > after]
+
+    def exists(self, name: str) -> bool:
+        """See ``Target``."""
+        self._folder.stat()
+        return os.path.lexists(self._folder / name)
+
+    def read(self, name: str, max_bytes: int) -> bytes | None:
+        """See ``Target``. Links and named pipes that somebody has put there do not count as files."""
+        if not self.exists(name) or not stat.S_ISREG((self._folder / name).lstat().st_mode):
+            return None
+        flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+        with os.fdopen(os.open(self._folder / name, flags), "rb") as file:
+            return file.read(min(max_bytes, os.fstat(file.fileno()).st_size))
+
+    def create(self, name: str, content: bytes) -> None:
+        """See ``Target``."""
+        if self.exists(name):
+            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(self._folder / name))
+        self._disk.write(name, content)
+
+
+class StoredSegment(NamedTuple):
+    """An authentic segment, and where it is in the target."""
+
+    link: SegmentLink
+    segment: Segment
+
+
+class SegmentStore:
+    """The segments of one stream, by number. All methods block, and raise OSError or PeerUnavailable."""
+
+    def __init__(self, target: Target, stream_key: bytes) -> None:
+        self._target = target
+        self._stream_key = stream_key
+
+    def list_numbers(self, after: int) -> list[int]:
+        """Return the numbers after this one that are taken, in ascending order. The files may be anything."""
+        matches = map(_SEGMENT_NAME.fullmatch, self._target.list_names(format_segment_name(after)))
+        return sorted(number for match in matches if match and (number := int(match[1])) > after)
+
+    def exists(self, number: int) -> bool:
+        """Return whether a number is taken."""
+        return self._target.exists(format_segment_name(number))
+
+    def read(self, number: int) -> StoredSegment | None:
+        """Return a segment; None if it is missing, damaged or forged."""
+        stored = self._target.read(format_segment_name(number), MAX_SEGMENT_BYTES)
+        if stored is None:
+            return None
+        try:
+            return StoredSegment(SegmentLink(number, sha256(stored)), open_segment(self._stream_key, number, stored))
+        except (FormatError, SealError):
+            return None
+
+    def read_newest(self, numbers: Sequence[int]) -> StoredSegment | None:
+        """Return the last authentic segment among ascending numbers; None if there is none."""
+        return next(filter(None, map(self.read, reversed(numbers))), None)
+
+    def write(self, number: int, segment: Segment, nonce: bytes) -> StoredSegment:
+        """Store a segment under a free number; raises FormatError if no reader would accept its size."""
+        stored = seal_segment(self._stream_key, number, segment, nonce)
+        if len(stored) > MAX_SEGMENT_BYTES:
+            raise FormatError(f"a segment of {len(stored)} bytes exceeds the limit of {MAX_SEGMENT_BYTES}")
+        self._target.create(format_segment_name(number), stored)
+        return StoredSegment(SegmentLink(number, sha256(stored)), segment)
+
+
+def format_segment_name(number: int) -> str:
+    """Return the file name of a segment, which sorts like its number."""
+    return f"{number:016}.segment"

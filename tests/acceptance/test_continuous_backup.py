@@ -1,0 +1,104 @@
+"""Continuous backup with real processes: what a host acknowledged before it was lost is there after a restore."""
+
+import asyncio
+import shlex
+import shutil
+import time
+from contextlib import chdir, closing, suppress
+from pathlib import Path
+
+import boto3
+import psutil
+import pytest
+
+from keystead.admin.backup.continuous_status import summarize_continuous_backup
+from keystead.host import roles
+from keystead.transport.monitoring import read_reports
+from keystead.transport.unix import UnixNetwork
+from tests.acceptance.probes import ONCE, answer, wait_until
+from tests.acceptance.service import Service, keystead, running, status
+from tests.acceptance.test_chaos import family_of
+from tests.acceptance.test_documents import follow, steps
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+PAGE = "continuous-backup.md"
+
+
+def run(*arguments: object) -> str:
+    result = keystead(*map(str, arguments))
+    assert result.returncode == 0, result.stderr
+    return result.stdout
+
+
+def create_ciphertext(service: Service) -> bytes:
+    """Return a ciphertext of ``kept`` under a new key."""
+    client = service.client(retries=ONCE)
+    return client.encrypt(KeyId=client.create_key()["KeyMetadata"]["KeyId"], Plaintext=b"kept")["CiphertextBlob"]
+
+
+def require_decrypted(service: Service, ciphertexts: list[bytes]) -> None:
+    client = service.client()
+    assert ciphertexts
+    for ciphertext in ciphertexts:
+        assert client.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"kept"
+
+
+def wait_until_shipped(data: Path) -> None:
+    """Return once the target has everything that has happened so far."""
+    begun = time.monotonic()
+
+    def is_shipped() -> bool:
+        elapsed = time.monotonic() - begun
+        with chdir(data):  # the absolute path may be too long for a socket
+            reports = asyncio.run(read_reports(UnixNetwork(), {"": roles.monitoring_address(roles.COORDINATOR)}))
+        report = summarize_continuous_backup(reports[""])
+        return report is not None and report.lag_seconds < elapsed
+
+    wait_until(is_shipped)
+
+
+def destroy(service: Service) -> None:
+    """Kill every process at once, and delete the data directory."""
+    for process in (family := family_of(service)):
+        with suppress(psutil.NoSuchProcess):
+            process.kill()
+    psutil.wait_procs(family[1:], timeout=10)
+    shutil.rmtree(service.data)
+
+
+def create_access_key(data: Path, user: str) -> dict[str, str]:
+    run("principal", "put", f"user/{user}", "--data", data)
+    exported = run("principal", "key", f"user/{user}", "--data", data)
+    return dict(word.split("=", 1) for word in shlex.split(exported) if "=" in word)
+
+
+def is_known(service: Service, access_key: dict[str, str]) -> bool:
+    client = boto3.client(
+        "kms",
+        endpoint_url=service.endpoint,
+        region_name="us-east-1",
+        aws_access_key_id=access_key["AWS_ACCESS_KEY_ID"],
+        aws_secret_access_key=access_key["AWS_SECRET_ACCESS_KEY"],
+    )
+    with closing(client):
+        return {"AccessDeniedException": True, "UnrecognizedClientException": False}[answer(client.list_keys)]
+
+
+def test_the_page_restores_a_key_and_a_user_from_after_the_full_backup(tmp_path: Path) -> None:
+    data, transcript = tmp_path / "keystead-data", steps(f"docs/how-to/{PAGE}")
+    first_restore = next(index for index, (command, _) in enumerate(transcript) if "restore" in command)
+    with running(data) as service:
+        follow(transcript[:first_restore], tmp_path)
+        ciphertext, alice = create_ciphertext(service), create_access_key(data, "alice")
+        wait_until_shipped(data)
+        assert status(data)["problems"] == []
+        destroy(service)
+    printed = follow(transcript[first_restore:], tmp_path)
+    assert [line.partition(" 20")[0] for line in printed[1]] == [
+        "backup of",
+        "keys up to",
+        "users and the domain up to",
+    ]
+    with running(tmp_path / "restored") as service:
+        require_decrypted(service, [ciphertext])
+        assert is_known(service, alice)

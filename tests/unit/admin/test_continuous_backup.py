@@ -1,0 +1,491 @@
+"""A shipper, a full backup and a restore on real files, with a target that fails or lies."""
+
+import asyncio
+import os
+import shutil
+import sqlite3
+import threading
+from contextlib import closing
+
+import pytest
+
+from keystead.admin.backup import continuous, continuous_status
+from keystead.admin.backup.commands import preview_restore, restore
+from keystead.admin.backup.continuous_files import write_state_file
+from keystead.admin.backup.replay import ChangeSource
+from keystead.admin.backup.taking import take
+from keystead.bootstrap.continuous_backup import open_segment_store
+from keystead.cli.app import run as run_command
+from keystead.core.backup_segments import derive_stream_id
+from keystead.core.domain.change_request import AddDomainKey, DropDomainKey, RetireDomainKey
+from keystead.core.keys.record import Change
+from keystead.core.protocols.monitoring import Report
+from keystead.errors import ChangesStopped, KeysteadError, OperatorError
+from keystead.host.system import HostClock, HostDisk
+from keystead.host.terminal import Exit
+from keystead.persistence import lost_changes, sqlite
+from keystead.persistence.domain_directory import Documents, publish_format_level
+from keystead.persistence.journal import SqlJournal
+from keystead.persistence.sealed_file import SealedFile
+from keystead.primitives.labels import Label
+from keystead.primitives.randomness import SystemRandomness
+from keystead.services.coordinator.continuous_backup import service, shipper, state_files
+from keystead.services.coordinator.continuous_backup.host_files import HostFiles
+from keystead.services.coordinator.continuous_backup.state_files import BackupSettings
+from keystead.services.coordinator.continuous_backup.targets import SegmentStore, format_segment_name
+from tests.simulators.memory_root_slots import MemorySlotDomain
+from tests.unit.bootstrap.test_backing_up import founded
+from tests.unit.persistence.conftest import ports_of
+from tests.unit.persistence.test_keys import new_key
+
+pytestmark = pytest.mark.slow
+STREAM_KEY = bytes(range(32))
+
+
+class Clock:
+    """The real time, which full backups use too, but never twice the same, and with jumps."""
+
+    def __init__(self):
+        self.offset = self._last = 0
+
+    def now(self):
+        while (time := HostClock().now()) == self._last:
+            pass
+        self._last = time
+        return time + self.offset
+
+
+def open_users(data):
+    return SealedFile(
+        HostDisk(data / "authentication"), "credentials", Label.CREDENTIALS, SystemRandomness(), keyed=True
+    )
+
+
+class Host:
+    """A data directory with a target. Each call of ``ship`` is one round of its coordinator."""
+
+    def __init__(self, folder, loop):
+        self.folder, self.run, self.clock, self.events = folder, loop.run, Clock(), []
+        self.domain = MemorySlotDomain()
+        self.domain.found()
+        self.data = founded(folder, self.domain)
+        self.documents = HostDisk(self.data / "domain", public=True)
+        publish_format_level(self.documents, 4)
+        (self.data / "coordinator").mkdir()
+        self.target = folder / "target"
+        self.stream = self.target / derive_stream_id(STREAM_KEY)
+        self.stream.mkdir(parents=True)
+        self.settings = BackupSettings(STREAM_KEY, str(self.target), None, self.clock.now())
+        write_state_file(self.data, state_files.SETTINGS, self.settings)
+        self.is_member = True
+        self.save_users(b"first")
+        self.start()
+        self.change_domain(AddDomainKey())
+
+    def start(self):
+        async def is_member():
+            return self.is_member
+
+        self.database = sqlite.SqliteDatabase(self.data / "repository.sqlite")
+        self.ports = ports_of(self.database)
+        self.context = shipper.ShipperContext(
+            database=self.database,
+            disk=HostDisk(self.data / "coordinator"),
+            host="host-a",
+            is_member=is_member,
+            clock=self.clock,
+            randomness=SystemRandomness(),
+            report=lambda event, **_: self.events.append(event),
+        )
+        self.files = HostFiles(self.data, self.data / "domain", self.domain.state.domain_id, self.data, HostDisk)
+        store = open_segment_store(str(self.target), None, STREAM_KEY)
+        self.shipper = shipper.Shipper(self.settings, store, self.files, self.context)
+
+    def stop(self):
+        self.run(self.database.close())
+
+    def ship(self):
+        try:
+            while not self.run(self.shipper.ship()):
+                pass
+        finally:
+            self.run(self.shipper.check_full_backup())
+
+    def create(self, *names):
+        """Create keys, each in a journal entry of its own."""
+        for name in names:
+            self.create_pending(name)
+            self.run(SqlJournal(self.database).sequence(self.clock.now()))
+
+    def create_pending(self, name):
+        self.run(self.ports.fence.admit(self.domain.state.newest, 1))
+        self.run(self.ports.writer.apply(Change((new_key(name, self.domain.state.newest),))))
+
+    def ship_each(self, *names):
+        for name in names:
+            self.create(name)
+            self.ship()
+
+    def save_users(self, content):
+        open_users(self.data).save(content)
+
+    def change_domain(self, change):
+        self.domain.change(change)
+        self.domain.publish(self.documents, self.domain.state.version)
+
+    def back_up(self, name="base"):
+        self.clock.now()
+        take(self.data, self.folder / name, root_slots=False)
+        return self.folder / name
+
+    def take_snapshot(self):
+        self.stop()
+        shutil.copytree(self.data, self.folder / "snapshot")
+        self.start()
+
+    def return_to_snapshot(self):
+        self.stop()
+        shutil.rmtree(self.data)
+        shutil.copytree(self.folder / "snapshot", self.data)
+        self.start()
+
+    def restore(self, backup="base", until=None):
+        """Return the restored keys, the restored users, and the report."""
+        restored = self.folder / "restored"
+        shutil.rmtree(restored, ignore_errors=True)
+        summary = restore(self.folder / backup, restored, None, ChangeSource(str(self.target), until=until))
+        with closing(sqlite3.connect(restored / "repository.sqlite")) as database:
+            keys = "".join(key for (key,) in database.execute("SELECT key_id FROM keys ORDER BY key_id"))
+        return keys, open_users(restored).read(), summary.changes
+
+    def list_segments(self):
+        return sorted(self.stream.iterdir())
+
+    def count_lost(self):
+        summary = self.run(lost_changes.summarize_losses(self.database))
+        return 0 if summary is None else summary.changes
+
+
+@pytest.fixture
+def host(tmp_path):
+    """Return a host that has shipped the key ``a`` and then taken the full backup ``base``."""
+    with asyncio.Runner() as loop:
+        started = Host(tmp_path, loop)
+        try:
+            started.ship_each("a")
+            started.back_up()
+            yield started
+        finally:
+            started.stop()
+
+
+def test_a_restore_has_later_keys_users_and_domain_keys_but_no_target(host):
+    host.ship_each("b")
+    host.save_users(b"second")
+    host.change_domain(AddDomainKey())
+    host.ship_each("c")
+    keys, users, report = host.restore()
+    assert (keys, users) == ("abc", b"second")
+    assert (report.key_changes, report.domain_version, report.stopped_by) == (2, 2, None)
+    assert report.keys_until == report.users_until == host.shipper.complete_at
+    assert not host.shipper.needs_full_backup
+    assert not state_files.HOST_ONLY_FILES & {path.name for path in host.folder.glob("restored/coordinator/*")}
+    source = ChangeSource(str(host.target))
+    assert preview_restore(host.folder / "base", host.folder / "other", host.data, source).lost == ()
+    assert not any(b"head 1 of" in path.read_bytes() for path in host.list_segments())
+
+
+def test_a_backup_between_two_segments_is_continued_without_repeating_anything(host):
+    """It has an entry that is not shipped yet, and a change that is in no entry yet, but only its newest entry."""
+    host.create("b")
+    host.create_pending("c")
+    host.save_users(b"second")
+    host.back_up("between")
+    restore(host.folder / "between", host.folder / "plain", None)
+    with closing(sqlite3.connect(host.folder / "plain" / "repository.sqlite")) as database:
+        assert database.execute("SELECT min(position) FROM journal").fetchone() == (2,)
+    host.ship_each("d")
+    keys, users, report = host.restore("between")
+    assert (keys, users, report.key_changes, report.stopped_by) == ("abcd", b"second", 1, None)
+
+
+def test_a_restore_up_to_a_time_has_nothing_later(host):
+    host.save_users(b"second")
+    host.ship_each("b")
+    host.create("c")
+    until = host.clock.now()
+    host.save_users(b"third")
+    host.ship_each("d")
+    keys, users, report = host.restore(until=until)
+    assert (keys, users, report.keys_until, report.stopped_by) == ("abc", b"second", until, None)
+    assert report.users_until < until
+    with pytest.raises(OperatorError, match="later than --until"):
+        host.restore(until=1)
+
+
+def test_a_restore_ends_before_a_segment_that_is_missing_damaged_or_forged(host):
+    host.ship_each("b")
+    reached = host.shipper.complete_at
+    host.save_users(b"only in the third segment")
+    host.ship()
+    host.ship_each("c")
+    _, second, third, fourth = host.list_segments()
+    original = third.read_bytes()
+    genuine = open_segment_store(str(host.target), None, STREAM_KEY).read(3).segment
+    foreign = host.folder / derive_stream_id(bytes(32))
+    foreign.mkdir()
+    open_segment_store(str(host.folder), None, bytes(32)).write(3, genuine, bytes(16))
+    for replace_third in (
+        lambda: None,
+        lambda: os.mkfifo(third),
+        lambda: third.write_bytes(original[:-1]),
+        lambda: third.write_bytes(original[:40] + bytes([original[40] ^ 1]) + original[41:]),
+        lambda: shutil.copy(second, third),
+        lambda: shutil.copy(fourth, third),
+        lambda: shutil.copy(foreign / third.name, third),
+    ):
+        third.unlink(missing_ok=True)
+        replace_third()
+        keys, users, report = host.restore()
+        assert (keys, users, report.keys_until) == ("ab", b"first", reached)
+        assert report.stopped_by == f"{third.name} is missing, damaged or forged"
+    fourth.unlink()
+    assert third.name in host.restore()[2].stopped_by
+
+
+def test_a_number_that_somebody_took_is_skipped_and_is_no_evidence(host):
+    planted = host.stream / format_segment_name(2)
+    planted.write_bytes(b"planted")
+    (host.stream / format_segment_name(10**16 - 1)).write_bytes(b"planted")
+    host.create("b")
+    with pytest.raises(FileExistsError):
+        host.ship()
+    host.ship()
+    assert (planted.read_bytes(), host.count_lost(), host.restore()[0]) == (b"planted", 0, "ab")
+
+
+def test_a_target_that_was_away_or_lost_segments_is_filled_again(host):
+    host.ship_each("b")
+    host.stream.rename(host.folder / "unmounted")
+    host.create("c")
+    with pytest.raises(FileNotFoundError):
+        host.ship()
+    assert not host.stream.exists()
+    with pytest.raises(OperatorError, match="has no segments"):
+        host.restore()
+    host.stream.mkdir()
+    host.ship()
+    keys, _, report = host.restore()
+    assert (keys, report.stopped_by, host.shipper.needs_full_backup) == ("abc", None, False)
+
+
+def test_a_crash_before_the_progress_is_recorded_is_no_rollback(host):
+    progress = host.data / "coordinator" / state_files.PROGRESS
+    before = progress.read_bytes()
+    host.save_users(b"second")
+    host.ship_each("b")
+    host.stop()
+    progress.write_bytes(before)
+    host.start()
+    host.ship_each("c")
+    assert (host.events, host.restore()[:2]) == ([], ("abc", b"second"))
+
+
+def test_an_idle_host_writes_one_segment_a_minute(host):
+    host.ship()
+    assert len(host.list_segments()) == 1
+    host.clock.offset += shipper.HEARTBEAT_INTERVAL_MS
+    host.ship()
+    assert len(host.list_segments()) == 2
+
+
+def test_users_are_not_ahead_of_keys_while_the_target_catches_up(host, monkeypatch):
+    monkeypatch.setattr(shipper, "BATCH_BYTES", 1)
+    monkeypatch.setattr("keystead.core.journal.MAX_BATCH_BYTES", 1)
+    host.create("b")
+    host.change_domain(AddDomainKey())
+    host.create("c", "d")
+    host.save_users(b"second")
+    for _ in range(2):
+        assert not host.run(host.shipper.ship())
+    keys, users, report = host.restore()
+    assert (keys, users) == ("ab", b"first")
+    assert "needs a version of the domain" in report.stopped_by
+    host.ship()
+    assert host.restore()[:2] == ("abcd", b"second")
+
+
+def test_keys_are_shipped_while_the_users_cannot_be_read(host):
+    (host.data / "authentication" / "credentials.sealed").unlink()
+    complete_at = host.shipper.complete_at
+    with pytest.raises(KeysteadError, match=r"credentials\.sealed"):
+        host.ship_each("b")
+    assert (host.restore()[0], host.shipper.complete_at) == ("ab", complete_at)
+
+
+def test_keys_under_a_domain_key_that_is_still_being_installed_are_restored(host):
+    token = host.domain.propose(AddDomainKey())
+    Documents(host.documents).begin(token)
+    host.domain.install(token)
+    host.ship_each("b")
+    assert host.restore()[0] == "ab"
+    assert (host.folder / "restored" / "domain" / "installing").read_bytes() == token
+
+
+@pytest.mark.parametrize("event", ["replace-keys", "dropped"])
+def test_new_keys_that_are_never_shipped_need_a_new_full_backup(host, event):
+    old = host.domain.state.newest
+    host.change_domain(AddDomainKey())
+    with closing(sqlite3.connect(host.data / "repository.sqlite")) as database, database:
+        host.create("b")
+        database.execute("UPDATE keys SET head_domain_key = ?", (host.domain.state.newest,))
+    host.ship()
+    if event == "dropped":
+        host.change_domain(RetireDomainKey(old))
+        host.domain.clock.time += host.domain.state.parameters.retirement
+        host.change_domain(DropDomainKey(old, host.domain.offers(old), ()))
+    else:
+        open_users(host.data).save_under_new_key(b"under a new key")
+    host.ship()
+    host.ship_each("c")
+    keys, users, report = host.restore()
+    assert (keys, users, report.domain_version, host.shipper.needs_full_backup) == ("ab", b"first", 2, True)
+    assert event in report.stopped_by
+    host.back_up("newer")
+    host.ship_each("d")
+    assert (host.restore("newer")[0], host.shipper.needs_full_backup) == ("abcd", False)
+
+
+def test_an_outage_longer_than_the_journal_needs_a_new_full_backup(host):
+    host.ship_each("b")
+    host.create("c", "d")
+    host.run(SqlJournal(host.database).prune(0, max_bytes=0))
+    host.ship()
+    keys, _, report = host.restore()
+    assert (keys, host.count_lost(), host.shipper.needs_full_backup) == ("ab", 0, True)
+    assert "newer full backup" in report.stopped_by
+    host.back_up("newer")
+    host.ship_each("e")
+    assert (host.restore("newer")[0], host.shipper.needs_full_backup) == ("abcde", False)
+
+
+def test_the_target_is_evidence_against_a_snapshot_and_gives_the_changes_back(host):
+    host.take_snapshot()
+    host.ship_each("b", "c")
+    history = {path: path.read_bytes() for path in host.list_segments()}
+    host.return_to_snapshot()
+    host.create("d")
+    for _ in range(2):
+        with pytest.raises(ChangesStopped):
+            host.ship()
+    assert (host.count_lost(), host.list_segments()) == (2, list(history))
+    assert host.run(lost_changes.recover_changes(host.database)) == 2
+    host.ship_each("e")
+    assert all(path.read_bytes() == content for path, content in history.items())
+    assert (host.restore()[0], host.shipper.needs_full_backup) == ("abcde", False)
+
+
+def test_after_an_accepted_loss_both_histories_can_be_restored(host):
+    host.take_snapshot()
+    host.ship_each("b")
+    host.back_up("abandoned")
+    before_rollback = host.clock.now()
+    host.return_to_snapshot()
+    with pytest.raises(ChangesStopped):
+        host.ship()
+    host.run(lost_changes.accept_losses(host.database, host.clock.now()))
+    host.ship_each("c")
+    assert (host.count_lost(), host.restore()[0], host.restore(until=before_rollback)[0]) == (0, "ac", "ab")
+    keys, _, report = host.restore("abandoned")
+    assert keys == "ab"
+    assert "do not continue this full backup" in report.stopped_by
+
+
+def test_the_target_of_a_removed_host_is_no_evidence(host):
+    host.take_snapshot()
+    host.ship_each("b")
+    host.return_to_snapshot()
+    host.is_member = False
+    host.ship()
+    assert host.count_lost() == 0
+
+
+@pytest.mark.parametrize("is_changed_again", [False, True])
+def test_users_that_went_back_are_reported_until_the_next_full_backup(host, is_changed_again):
+    host.take_snapshot()
+    host.save_users(b"revoked")
+    host.ship()
+    if is_changed_again:
+        host.save_users(b"revoked too")
+        host.ship()
+    host.return_to_snapshot()
+    for _ in range(3 if is_changed_again else 0):
+        host.save_users(b"a higher generation")
+    host.ship()
+    assert "host_rolled_back" in host.events
+    host.stop()
+    host.start()
+    host.ship()
+    assert host.shipper.was_rolled_back
+    host.back_up("accepted")
+    host.ship()
+    assert not host.shipper.was_rolled_back
+
+
+def test_a_target_that_hangs_shows_in_the_status_and_can_be_switched_off(host, monkeypatch):
+    released, entered = threading.Event(), threading.Event()
+    monkeypatch.setattr(SegmentStore, "exists", lambda *_: entered.set() or released.wait())
+    monkeypatch.setattr(service, "POLL_INTERVAL_SECONDS", 0.001)
+
+    async def build_shipper(_settings):
+        return host.shipper
+
+    async def script():
+        backup = service.ContinuousBackup(host.context.disk, build_shipper, host.clock, host.context.report)
+        running = asyncio.create_task(backup.run())
+        await asyncio.to_thread(entered.wait)
+        host.clock.offset += 61_000
+        report = continuous_status.summarize_continuous_backup(Report("", tuple(backup.samples())))
+        *_, problem = continuous_status.find_continuous_backup_problems(report, host.data)
+        assert "lacks the changes of the last 1 min" in problem.what
+        continuous.disable_continuous_backup(host.data, as_json=False)
+        while list(backup.samples()):  # noqa: ASYNC110 - the service polls a file
+            await asyncio.sleep(0)
+        running.cancel()
+
+    try:
+        host.run(script())
+    finally:
+        released.set()
+
+
+def test_a_wrong_command_changes_nothing_and_prints_no_secret(host, capsys):
+    settings = host.data / "coordinator" / state_files.SETTINGS
+    before, s3 = settings.read_bytes(), host.folder / "s3.toml"
+    s3.write_text('access_key_id = "a"\nsecret_access_key = "hunter2"\nendpoint = "ftp://127.0.0.1"\n')
+    for options, status in (
+        ([], Exit.USAGE),
+        (["--off", "--to", str(host.target)], Exit.USAGE),
+        (["--to", str(host.folder / "missing")], Exit.NOT_FOUND),
+        (["--to", str(host.data / "coordinator")], Exit.USAGE),
+        (["--to", "s3://bucket"], Exit.USAGE),
+        (["--to", "s3://a:hunter2@bucket"], Exit.USAGE),
+        (["--to", "s3://bucket", "--s3-settings", str(s3)], Exit.USAGE),
+    ):
+        assert run_command(["backup", "continuous", "--data", str(host.data), *options]) == status, options
+    restoring = ["restore", str(host.folder / "base"), "--data", str(host.folder / "restored")]
+    for options in (["--until", "2030-01-01T00:00Z"], ["--changes-from", str(host.target), "--until", "2030-01-01"]):
+        assert run_command([*restoring, *options]) == Exit.USAGE
+    publish_format_level(host.documents, 3)
+    assert run_command(["backup", "continuous", "--data", str(host.data), "--to", str(host.target)]) == Exit.REFUSED
+    assert "hunter2" not in capsys.readouterr().err
+    assert settings.read_bytes() == before
+    assert not (host.folder / "restored").exists()
+
+
+def test_a_backup_from_before_it_was_switched_on_cannot_be_continued(host):
+    continuous.disable_continuous_backup(host.data, as_json=False)
+    host.back_up("without")
+    with pytest.raises(OperatorError, match="continuous backup was off"):
+        host.restore("without")
+    assert not (host.folder / "restored").exists()

@@ -1,0 +1,49 @@
+"""Generates the vectors of ``spec/continuous-backup.md``, section 2."""
+
+from keystead.core.backup_segments import (
+    JOURNAL_START,
+    SEGMENT_CODEC,
+    Chain,
+    Segment,
+    SegmentLink,
+    derive_stream_id,
+    seal_segment,
+)
+from keystead.core.journal import build_epoch_entry
+from tools.sealed_vectors import Vector, sealed_vectors, seeded
+
+_TIME = 1_700_000_000_000
+_SHORTEST_BYTES = 65
+
+
+def generate() -> list[Vector]:
+    """Return a vector for each valid or invalid case."""
+    key, number = seeded("backup stream key", 32), 2
+    segment = Segment(
+        chain=Chain(1, _TIME, 0, follows_rollback=False),
+        previous=SegmentLink(1, seeded("backup previous segment", 32)),
+        time=_TIME + 5_000,
+        after=JOURNAL_START,
+        entries=(build_epoch_entry(None, _TIME),),
+        is_complete=True,
+        domain_version=1,
+        generations={"credentials": 7},
+        documents={"token-00000001": b"token"},
+        registers={"credentials": b"sealed"},
+    )
+    good = {
+        "name": "ok",
+        "outcome": "ok",
+        "stream_key": key.hex(),
+        "stream_id": derive_stream_id(key),
+        "number": number,
+        "content": SEGMENT_CODEC.encode(segment).hex(),
+        "stored": seal_segment(key, number, segment, seeded("backup segment nonce", 16)).hex(),
+    }
+    other_key = seeded("another backup stream key", 32)
+    of_other_stream = {"stream_key": other_key.hex(), "stream_id": derive_stream_id(other_key)}
+    return [
+        *sealed_vectors(good, "stored", _SHORTEST_BYTES, {"nonce": 1, "ciphertext": 17, "tag": -33, "commitment": -1}),
+        good | {"name": "another number", "outcome": "SealError", "number": number + 1},
+        good | {"name": "another stream", "outcome": "SealError"} | of_other_stream,
+    ]
