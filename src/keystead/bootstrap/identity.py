@@ -47,7 +47,7 @@ def serve(config: Path) -> int:
         client = IdentityClient(
             UnixNetwork(), identity, configuration.authentication, configuration.remote_authentication
         )
-        application = Application(client, is_listed, clock, RequestIds(SystemRandomness()))
+        application = Application(client, is_listed, clock, RequestIds(SystemRandomness()), configuration.names)
         server = Server(application, clock, None if certificate is None else certificate.context, _LIMITS, REJECTIONS)
 
         async def monitoring_report() -> Report:
@@ -55,7 +55,7 @@ def serve(config: Path) -> int:
             problem = "" if found.authentication else "no authentication service answers"
             outcomes = application.outcomes.items()
             samples = [metrics.REQUESTS.sample(count, _OPERATION, outcome) for outcome, count in outcomes]
-            samples += server.samples()
+            samples += [*server.samples(), metrics.IDENTITY_NAMES.sample(len(configuration.names))]
             if certificate is not None:
                 samples.append(metrics.CERTIFICATE_EXPIRES.sample(certificate.expires()))
             return Report(problem if found.listed else "the domain does not list this service", tuple(samples))

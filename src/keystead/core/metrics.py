@@ -229,6 +229,12 @@ REGISTER_LACKS_KEY: Final = _metric(
     "keystead_register_lacks_key",
     "1 while the shared database has newer users under a key that no host gives",
 )
+IDENTITY_NAMES: Final = _metric(
+    "identity service",
+    "gauge",
+    "keystead_identity_names",
+    "Public names for which it accepts signed requests; 0 if it accepts any",
+)
 
 _key_stores = partial(_metric, "key store service")
 KEY_STORE_DURATION: Final = _key_stores(

@@ -1,7 +1,7 @@
 """Passes each HTTP request on to the authentication service, and its answer back."""
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final, Protocol
 
 import msgspec
@@ -28,6 +28,7 @@ _PROBE: Final = b"Action=GetCallerIdentity&Version=2011-06-15"
 _UNSIGNED: Final = AuthenticationRequest(b"", b"", (), sha256(_PROBE), "", False)  # noqa: FBT003 - not TLS
 _CLIENT_ERROR: Final = 400
 _SERVER_ERROR: Final = 500
+_MAX_SHOWN_HOST_BYTES: Final = 260
 
 
 class Health(msgspec.Struct, frozen=True):
@@ -50,9 +51,15 @@ class Application:
     """Answers HTTP requests. Owned by one event loop."""
 
     def __init__(
-        self, authentication: Authentication, is_listed: Callable[[], bool], clock: Clock, request_ids: RequestIds
+        self,
+        authentication: Authentication,
+        is_listed: Callable[[], bool],
+        clock: Clock,
+        request_ids: RequestIds,
+        names: Iterable[str] = (),
     ) -> None:
-        """``is_listed`` returns whether the domain lists this service."""
+        """``is_listed`` returns whether the domain lists this service; ``names`` are its public ones, if known."""
+        self._names = frozenset([_normalize_host(name.encode()) for name in names])
         self._authentication = authentication
         self._is_listed = is_listed
         self._clock = clock
@@ -70,10 +77,14 @@ class Application:
             client.answer(health.response({}, works=True))
         elif cross_origin.is_preflight(request):
             client.answer(cross_origin.preflight_response(request, self._request_ids.make()))
-        elif _is_query(request):
-            start(self._serve(request, client))
-        else:
+        elif not _is_query(request):
             self._fail(client, "InvalidAction", "Send a form with POST to the path /.")
+        elif self._is_signed_for_other_host(request):
+            host = request.header(request.names.host)[:_MAX_SHOWN_HOST_BYTES].decode("ascii", "replace")
+            message = f"The request is signed for the host '{host}', which is not a name of this identity service."
+            self._fail(client, "SignatureDoesNotMatch", message)
+        else:
+            start(self._serve(request, client))
 
     async def health(self) -> Health:
         """Return what works, at most ``MAX_AGE`` ago."""
@@ -81,6 +92,13 @@ class Application:
             self._health = Health(await self._answers(), self._is_listed())
             self._health_ends = self._clock.monotonic() + health.MAX_AGE
         return self._health
+
+    def _is_signed_for_other_host(self, request: HttpRequest) -> bool:
+        # A front end that got an AssumeRole by mistake could forward it here, and read the credentials. The
+        # authentication service accepts no signature that omits Host, so the front end cannot change this header.
+        is_signed = b"authorization" in request.names.text.split(b";")
+        host = _normalize_host(request.header(request.names.host))
+        return bool(self._names) and is_signed and host not in self._names
 
     async def _serve(self, request: HttpRequest, client: Client) -> None:
         await in_task()
@@ -121,6 +139,11 @@ class Application:
         client.answer(HttpResponse(response_head(status, headers), body))
         failure = "client_error" if status < _SERVER_ERROR else "server_error"
         self.outcomes["success" if status < _CLIENT_ERROR else failure] += 1
+
+
+def _normalize_host(host: bytes) -> bytes:
+    """Return a Host header in lower case, and without the port that clients omit for HTTPS."""
+    return host.strip().lower().removesuffix(b":443")
 
 
 def _is_query(request: HttpRequest) -> bool:

@@ -44,7 +44,7 @@ class Answering:
 class World:
     """An identity service, and the authentication services of two hosts."""
 
-    def __init__(self, *permissions):
+    def __init__(self, *permissions, names=()):
         self.wire = Wire()
         one = person("identity", *(permissions or [Permission.IDENTIFY]))
         self.operators = {one.operator.id: one.operator}
@@ -58,7 +58,7 @@ class World:
             self.wire, OperatorIdentity(operator=one.operator.id, key=one.key), "near", ["far"]
         )
         self.is_listed = True
-        self.application = Application(self.client, lambda: self.is_listed, SettableClock(), RequestIds(DICE))
+        self.application = Application(self.client, lambda: self.is_listed, SettableClock(), RequestIds(DICE), names)
 
     async def ask(self, body=BODY, headers=FORM, **given):
         """Return the response to a client."""
@@ -146,3 +146,26 @@ def test_who_breaks_the_rules_of_http_is_told_in_xml():
     assert REJECTIONS.keys() == set(Rejection)
     assert b"<Type>Receiver</Type><Code>ServiceUnavailable</Code>" in REJECTIONS[Rejection.TOO_BUSY]
     assert b"<Type>Sender</Type><Code>RequestTimeout</Code>" in REJECTIONS[Rejection.TOO_SLOW]
+
+
+@pytest.mark.parametrize(
+    ("host", "is_signed", "status"),
+    [
+        ("keys.example:7690", True, 200),
+        ("KEYS.example:7690", True, 200),
+        ("login.example", True, 200),
+        ("keys.example:7600", True, 403),
+        ("keys.example", True, 403),
+        ("keys.example:7600", False, 200),
+    ],
+)
+def test_a_request_signed_for_another_host_is_not_passed_on(host, is_signed, status):
+    """A front end may have the same host name, with another port."""
+
+    async def script():
+        world = World(names=["keys.example:7690", "login.example:443"])
+        signature = {"Authorization": "AWS4-HMAC-SHA256 ..."} if is_signed else {}
+        assert (await world.ask(headers=FORM | signature | {"Host": host})).status == status
+        assert len(world.services["near"].asked) == (status == 200)
+
+    asyncio.run(script())
