@@ -11,10 +11,10 @@ SERVING = " --host 0.0.0.0 --tls-name keys.example"
 OPERATOR = ("operator_key",)
 
 
-def founded(site: Site) -> Machine:
-    """Return a host after the first command of its page."""
+def founded(site: Site, options: str = "") -> Machine:
+    """Return a host after the first command of its page, with further options."""
     host = site.machine("host-a")
-    site.type(host, pages.commands("systemd.md", "systemd")[0] + SERVING)
+    site.type(host, pages.commands("systemd.md", "systemd")[0] + SERVING + options)
     site.serve_from(host)
     return host
 

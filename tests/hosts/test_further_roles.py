@@ -28,7 +28,7 @@ from tests.hosts.hsms import (
 )
 from tests.hosts.joining import approve, status_with
 from tests.hosts.machines import Machine
-from tests.hosts.one_host import OPERATOR, SERVING, add_module, domain_of, founded
+from tests.hosts.one_host import OPERATOR, SERVING, add_module, founded
 from tests.hosts.pages import filled
 from tests.hosts.site import CLIENTS, Ciphertext, Site
 from tests.simulators.identity_provider import IdentityProvider
@@ -38,6 +38,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
 STORE = f"http://{CLIENTS}:{object_store.PORT}"
 ACCESS = f"{object_store.ACCESS_KEY}\n{object_store.SECRET}\n"
 STORAGE_PORT = 7680
+OWN_DATABASE = " --own-database --name host-a --address host-a.example:7601"
 RENEWAL = ("tls.md", "Renew the certificate")
 
 
@@ -68,22 +69,13 @@ def test_a_host_is_founded_with_a_storage_service(stored: Site) -> None:
     require_objects_outlast_a_power_cut(stored, host)
 
 
-def test_a_host_gets_a_storage_service_later(stored: Site) -> None:
-    host = founded(stored)
-    *making, requesting, copying = pages.blocks("store-objects.md", "Under systemd")[1].splitlines()
-    stored.type(host, "\n".join(making))
-    approve(stored, host, requesting, OPERATOR)
-    stored.type(host, f"cd {images.CHECKOUT} && {copying}")
-    chosen = {'"DOMAIN"': f'"{domain_of(host)}"', "REGION": "eu-central-1", "https://s3.example": STORE}
-    serving = {
-        "127.0.0.1": host.address,
-        "# tls_": "tls_",
-        "/etc/keystead/tls.key": "/var/lib/keystead/storage/tls.key",
-    }
-    host.edit("/etc/keystead/storage.toml", chosen | serving)
-    host.run(f"cp {pages.quoted(*RENEWAL, '/var/lib')} /var/lib/keystead/storage/")
-    host.write("/var/lib/keystead/storage/object-store", ACCESS, 0o600)
-    stored.type(host, f"cd {images.CHECKOUT}\n{pages.blocks('store-objects.md', 'Under systemd')[2]}")
+@pytest.mark.parametrize("database", ["", OWN_DATABASE], ids=["sqlite", "own database"])
+def test_a_host_gets_a_storage_service_later(stored: Site, database: str) -> None:
+    host = founded(stored, database)
+    host.write("access-key", ACCESS, 0o600)
+    installing, _, adding = pages.commands("store-objects.md", "Under systemd")
+    stored.type(host, f"cd {images.CHECKOUT} && {installing}")
+    approve(stored, host, filled(adding, {"https://s3.example": STORE}), OPERATOR)
     require_objects_outlast_a_power_cut(stored, host)
 
 
@@ -126,11 +118,11 @@ def test_a_module_has_its_root_secret_in_the_memory_of_others(site: Site) -> Non
 
 
 def add_key_store_service(site: Site, host: Machine) -> None:
-    """Do all that the page says for one host, but restart nothing."""
+    """Do all that the page says for one host."""
     prepare_hsm(site, host, "payments")
     describe_key_stores(host)
-    site.type(host, pages.blocks(KEY_STORES, "Under systemd")[0].replace("deploy/", f"{images.CHECKOUT}/deploy/"))
     give_tokens_to(host, "keystead-keystores")
+    site.follow(host, KEY_STORES, "Under systemd")
 
 
 def ciphertext_in_hsm(site: Site) -> Ciphertext:
@@ -142,7 +134,6 @@ def ciphertext_in_hsm(site: Site) -> Ciphertext:
 def test_a_host_gets_a_key_store_service(site: Site) -> None:
     host = founded(site)
     add_key_store_service(site, host)
-    site.type(host, pages.blocks(KEY_STORES, "Under systemd")[1])
     old = ciphertext_in_hsm(site)
     host.lose_power()
     host.boot()
@@ -167,7 +158,7 @@ def test_the_key_store_service_of_another_host_takes_over(site: Site) -> None:
         host.prepend(
             "/etc/keystead/keystores.toml", f'register = "{site.url("keystead_key_stores")}&passfile={passwords}"'
         )
-        site.type(host, pages.blocks(KEY_STORES, "Under systemd")[1])
+        host.run("systemctl restart keystead.target")
     old = ciphertext_in_hsm(site)
     lost, left = hosts if first.run(f"find {TOKENS} -name '*.object' ! -name token.object") else hosts[::-1]
     left.run(f"rm -r {TOKENS}/* && tar --extract --absolute-names --directory /", lost.read_all(TOKENS))
@@ -179,7 +170,7 @@ def test_a_host_gets_an_event_reader_later(site: Site, tmp_path: Path, monkeypat
     host = founded(site)
     old = Ciphertext(site)
     _, setting_up = pages.blocks("audit-trail.md", "Let accounts look up their events")
-    site.type(host, f"cd {images.CHECKOUT}\n{setting_up}")
+    site.type(host, setting_up)
     old.require_decrypted()
     write_model(tmp_path, as_json=False)
     monkeypatch.setenv("AWS_DATA_PATH", str(tmp_path))
@@ -197,12 +188,10 @@ def test_a_host_gets_a_fetcher_later(site: Site, tmp_path: Path) -> None:
     with closing(provider):
         name = provider.url.removeprefix("https://")
         _, setting_up = pages.blocks("web-identity.md", "Have keys fetched")
-        copying, *starting = setting_up.splitlines()
-        site.type(host, f"cd {images.CHECKOUT} && {copying}")
+        site.type(host, filled(setting_up, {"token.actions.githubusercontent.com": name}))
         host.write("/etc/keystead/authorities.pem", certificate[0].read_bytes())
-        changes = {"token.actions.githubusercontent.com": name, "# authorities": "authorities"}
-        host.edit("/etc/keystead/fetcher.toml", changes)
-        site.type(host, "\n".join(starting))
+        host.prepend("/etc/keystead/fetcher.toml", 'authorities = "/etc/keystead/authorities.pem"')
+        host.run("systemctl restart keystead-fetcher")
         principal = "runuser -u keystead-authentication -- keystead principal"
         site.type(host, f"{principal} issuer put {name} --audience {AUDIENCE}")
         wait_until(lambda: json.loads(host.run(f"{principal} issuer list --json"))[0]["keys"])

@@ -6,10 +6,10 @@ import pytest
 
 from tests.acceptance.probes import wait_until
 from tests.acceptance.test_documents import steps
-from tests.hosts import images, pages
+from tests.hosts import pages
 from tests.hosts.joining import approve, printed_command, status_with
 from tests.hosts.machines import Machine
-from tests.hosts.one_host import OPERATOR, SERVING, add_module, domain_of, founded
+from tests.hosts.one_host import OPERATOR, SERVING, add_module, founded
 from tests.hosts.pages import filled
 from tests.hosts.site import Ciphertext, Site
 
@@ -97,24 +97,17 @@ def test_a_host_gets_an_archiver_and_an_identity_service_later(site: Site) -> No
     host = founded(site)
     old = Ciphertext(site)
 
-    _, *making, starting = pages.commands("identity-service.md", "Under systemd")
-    site.type(host, "\n".join([f"cd {images.CHECKOUT}", *making]))
-    host.edit("/etc/keystead/identity.toml", {"DOMAIN": domain_of(host)})
-    site.type(host, starting)
-    approve(site, host, *pages.commands("identity-service.md", "In a domain that was founded without it"), OPERATOR)
+    approve(site, host, pages.commands("identity-service.md", "Under systemd")[-1], OPERATOR)
     wait_until(lambda: host.attempt("keystead health --config /etc/keystead/identity.toml").returncode == 0)
 
-    making, of_modules, of_authentication, drop_in = pages.blocks("audit-trail.md", "Under systemd")
-    site.type(host, f"cd {images.CHECKOUT}\n{making}")
-    for role, lines in (
-        ("module-1", of_modules),
-        ("module-2", of_modules.replace("module-1", "module-2")),
-        ("authentication", of_authentication),
-    ):
-        host.prepend(f"/etc/keystead/{role}.toml", lines)
-        host.run(f"systemctl restart keystead-{role.replace('-', '@')}")
-    host.write("/etc/systemd/system/keystead-audit.service.d/override.conf", drop_in)
-    host.run("install -d -o keystead-audit /mnt/archive && systemctl daemon-reload && systemctl start keystead-audit")
+    site.type(host, pages.blocks("audit-trail.md", "Under systemd")[0])
     old.require_decrypted()
     wait_until(lambda: host.run("find /mnt/archive -type f"))
     site.type(host, pages.commands("audit-trail.md", "Archive it")[-1])
+
+    site.type(host, "keystead host add-service events")
+    assert "no alert" not in status_with(host, "keys can be used")
+    for unit in ("keystead-identity", "keystead-events", "keystead-audit"):
+        host.run(f"systemctl stop {unit}")
+        site.type(host, printed_command(status_with(host, f"{unit} does not answer"), f"systemctl start {unit}"))
+    wait_until(lambda: "next:" not in host.attempt("keystead status").stdout)

@@ -9,7 +9,7 @@ from keystead.errors import PeerUnavailable, UsageError
 from keystead.host.configuration import load
 from keystead.host.terminal import Exit, show, show_json
 from keystead.transport.monitoring import read_report
-from keystead.transport.unix import UnixNetwork, all_numbered
+from keystead.transport.unix import UnixNetwork, all_numbered, is_listening
 
 
 class _Monitored(msgspec.Struct, frozen=True):
@@ -42,16 +42,26 @@ def show_health(config: Path, *, live: bool, newest_domain: bool, as_json: bool)
     if as_json:
         show_json(health)
     else:
-        state = "ready" if health.ready else "not ready" if health.live else "not running"
+        state = "ready" if health.ready else "not ready" if health.live else _describe_silence(config)
         show(f"{state}: {health.problem}" if health.problem else state)
     if not health.live:
         return Exit.UNREACHABLE
     return Exit.DONE if health.ready or live else Exit.WAITING
 
 
+def _describe_silence(config: Path) -> str:
+    address = read_monitoring_address(config)
+    return "running, but does not answer in time" if address and is_listening(address) else "not running"
+
+
+def read_monitoring_address(config: Path) -> str | None:
+    """Return where the role with this configuration reports, if anywhere; raises OperatorError."""
+    return load(config, _Monitored).monitoring
+
+
 def health_of(config: Path) -> Health:
     """Return the health of the role with this configuration; raises OperatorError if it has no monitoring socket."""
-    address = load(config, _Monitored).monitoring
+    address = read_monitoring_address(config)
     if address is None:
         raise UsageError(
             f"{config} names no monitoring socket", 'add a line such as monitoring = "unix:PATH", and restart the role'

@@ -6,6 +6,7 @@ from typing import Final
 
 import msgspec
 
+from keystead.admin import units
 from keystead.admin.console import command
 from keystead.core.domain.installation import InstallationStage
 from keystead.core.protocols.coordination import ModuleStatus, RotationStatus, Status
@@ -32,6 +33,9 @@ _PARTS: Final[Mapping[str, tuple[str, str]]] = {
     ),
 }
 """What does not work, by its name in the answer to ``GET /readyz``, and what to do."""
+SERVICE: Final = "service"
+"""Stands for the front end and the coordinator together, among the processes that are known to run."""
+_IF_SLOW: Final = "the host may be overloaded, so try again; if it stays so, "
 
 
 class Problem(msgspec.Struct, frozen=True):
@@ -43,14 +47,24 @@ class Problem(msgspec.Struct, frozen=True):
 
 
 def problems(
-    parts: Mapping[str, bool], domain: Status | None, data: Path, isolation: str, away: Collection[str] = ()
+    parts: Mapping[str, bool],
+    domain: Status | None,
+    data: Path,
+    isolation: str,
+    away: Collection[str] = (),
+    running: Collection[str] = (),
 ) -> Iterator[Problem]:
     """Return the problems of a service, the most urgent one first. ``away`` are other hosts that are not connected.
 
     ``parts`` has what the front end says of the parts that it needs; it is empty if there is no answer. ``domain`` is
-    None if the coordinator does not answer. ``isolation`` tells whether ``keystead up`` runs the roles.
+    None if the coordinator does not answer. ``isolation`` tells whether ``keystead up`` runs the roles. ``running`` has
+    the modules, and ``SERVICE``, that accept connections: if they do not answer, they are slow and not stopped.
     """
     has_supervisor = isolation == ISOLATION
+    if not parts and domain is None and SERVICE in running:
+        log = _read_log(roles.CRYPTOGRAPHY, data, has_supervisor=has_supervisor)
+        yield Problem("the service runs, but does not answer in time", _IF_SLOW + log)
+        return
     if not parts and domain is None:
         start = (
             command("up", data=data) if has_supervisor else "systemctl start keystead.target (docs/how-to/systemd.md)"
@@ -71,15 +85,19 @@ def problems(
             _read_log(roles.COORDINATOR, data, has_supervisor=has_supervisor),
         )
     else:
-        yield from _problems_of_domain(domain, data, away)
+        yield from _problems_of_domain(domain, data, away, running)
 
 
-def _problems_of_domain(domain: Status, data: Path, away: Collection[str]) -> Iterator[Problem]:
+def _problems_of_domain(
+    domain: Status, data: Path, away: Collection[str], running: Collection[str]
+) -> Iterator[Problem]:
     if domain.in_flight is not None:
         yield _waiting_change(domain, data)
     told = tuple(f"{host}-module-" for host in away)
     for module in domain.modules:
-        if module.reachable or not module.name.startswith(told):
+        if not module.reachable and module.name in running:
+            yield Problem(f"{module.name} cannot be reached, although it runs", f"{_IF_SLOW}read its log")
+        elif module.reachable or not module.name.startswith(told):
             yield from _problems_of_module(module, domain, data)
 
 
@@ -104,13 +122,20 @@ def problems_of_rotation(rotation: RotationStatus | None, data: Path) -> Iterato
         yield Problem(f"the rotation of domain keys {why}", f"see {command('rotation', 'status', data=data)}")
 
 
-def problems_of_roles(reports: Mapping[str, Report | None]) -> Iterator[Problem]:
-    """Return the problems of roles under systemd that neither the front end nor the coordinator tells of."""
+def problems_of_roles(reports: Mapping[str, Report | None], slow: Collection[str] = ()) -> Iterator[Problem]:
+    """Return the problems of roles under systemd that neither the front end nor the coordinator tells of.
+
+    ``slow`` are the roles without a report that accept connections.
+    """
     for role, report in reports.items():
-        if report is None or report.problem:
-            what = "does not answer" if report is None else f"is not ready: {report.problem}"
-            unit = f"keystead-{role.replace('-', '@')}"
-            yield Problem(f"{unit} {what}", f"read its log: journalctl -u {unit}")
+        unit = units.name_of(role)
+        log = f"read its log: journalctl -u {unit}"
+        if role in slow:
+            yield Problem(f"{unit} runs, but does not answer in time", _IF_SLOW + log)
+        elif report is None:
+            yield Problem(f"{unit} does not answer", f"{log}; if it was stopped: systemctl start {unit}")
+        elif report.problem:
+            yield Problem(f"{unit} is not ready: {report.problem}", log)
 
 
 def problem_of_database(error: RepositoryError) -> Problem:

@@ -28,7 +28,9 @@ OBJECTS: Final = "keystead.json"
 _FILES_OF_DATABASE: Final = frozenset({"sslrootcert", "sslcert", "sslkey", "sslcrl"})
 """Parameters in the URL of a database that name files."""
 _NETWORK: Final = "/etc/systemd/system/keystead-{role}.service.d/network.conf"
-_HEADING: Final = "# Written by keystead. docs/reference/configuration.md has all fields, and their defaults.\n"
+CONFIGURATION_HEADING: Final = (
+    "# Written by keystead. docs/reference/configuration.md has all fields, and their defaults.\n"
+)
 _DROP_IN: Final = """\
 # The unit has no network, but the database is reached over it.
 [Service]
@@ -313,7 +315,7 @@ def _write_configurations(options: HostOptions, choices: production.Choices) -> 
     directory.mkdir(mode=0o755, parents=True, exist_ok=True)
     directory.chmod(0o755)
     for role, content in production.configurations(choices).items():
-        _write_missing(directory / f"{role}.toml", f"{_HEADING}{configuration.dump(content)}")
+        _write_missing(directory / f"{role}.toml", f"{CONFIGURATION_HEADING}{configuration.dump(content)}")
 
 
 def _in_unit(path: str) -> str:

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from keystead.admin import database_servers, next_steps, units
+from keystead.admin import database_servers, next_steps, role_status
 from keystead.admin.console import ago, command, plain_console, table_of
 from keystead.admin.database_servers import ServerReport
 from keystead.admin.domain.documents import DomainSource, read_domain
@@ -24,10 +24,8 @@ from keystead.core.format_level import NEWEST
 from keystead.core.protocols.coordination import ModuleStatus, RotationStatus, Status
 from keystead.core.protocols.monitoring import Report
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError
-from keystead.host import data_directory, own_database, production, roles, terminal
-from keystead.host.configuration import load
+from keystead.host import data_directory, own_database, roles, terminal
 from keystead.host.endpoint import LISTED, Endpoint, list_identity, principal_command, read_endpoint, working_parts
-from keystead.host.role_configuration import MetricsConfiguration
 from keystead.host.system import HostClock
 from keystead.persistence.engine import display_name, is_url, opened
 from keystead.persistence.key_reader import SqlKeyReader
@@ -39,7 +37,6 @@ from keystead.transport.monitoring import read_reports
 from keystead.transport.unix import UnixNetwork, all_numbered, numbered, socket_path
 
 _UNKNOWN: Final = "unknown"
-_TOLD_OTHERWISE: Final = ("module-", roles.COORDINATOR, roles.AUTHENTICATION, roles.CRYPTOGRAPHY, roles.IDENTITY)
 _DAY: Final = 86_400
 _SOON: Final = 14 * _DAY
 """Seconds before its end from which a certificate is a warning, as in the rules for Prometheus."""
@@ -134,6 +131,8 @@ async def _report(data: Path) -> ServiceStatus:
         is_unnoticed = is_url(repository) and parts.get("repository") and parts.get("primary", True)
         refused = [next_steps.problem_of_database(error)] if is_unnoticed else []
     away = [one.name for one in hosts if not one.connected]
+    running = _find_running(domain, hosts, endpoint.host or url.hostname or "", url.port or 0)
+    of_roles, unwatched = await role_status.check_units() if parts or domain else ([], [])
     return ServiceStatus(
         healthy=bool(parts) and all(works for name, works in parts.items() if name != "primary") and not closed,
         endpoint=endpoint.url,
@@ -146,8 +145,8 @@ async def _report(data: Path) -> ServiceStatus:
         modules=[] if domain is None else [_module(module, domain) for module in domain.modules],
         keys=keys,
         problems=[
-            *next_steps.problems_of_roles(await _further_roles() if parts or domain else {}),
-            *next_steps.problems(parts, domain, data, endpoint.isolation, away),
+            *of_roles,
+            *next_steps.problems(parts, domain, data, endpoint.isolation, away, running),
             *refused,
             *of_servers,
             *closed,
@@ -155,6 +154,7 @@ async def _report(data: Path) -> ServiceStatus:
         ],
         warnings=[
             *_warnings(),
+            *unwatched,
             *database_servers.warnings(servers),
             *backup_warnings(backup, data),
             *await _reported_warnings(),
@@ -183,14 +183,12 @@ async def _rotation() -> RotationStatus | None:
         return None
 
 
-async def _further_roles() -> dict[str, Report | None]:
-    """Return the reports of the roles whose alerts nothing else here stands for. Only units run all that are listed."""
-    file = production.CONFIGURATION / f"{roles.METRICS}.toml"
-    if Path.cwd() != production.STATE or not units.are_installed() or not file.exists():
-        return {}
-    listed = load(file, MetricsConfiguration).processes
-    further = {role: address for role, address in listed.items() if not role.startswith(_TOLD_OTHERWISE)}
-    return await read_reports(UnixNetwork(), further)
+def _find_running(domain: Status | None, hosts: list[HostReport], host: str, port: int) -> set[str]:
+    """Return the processes that accept connections although they have not answered."""
+    if domain is None:
+        return {next_steps.SERVICE} if role_status.is_service_running(host, port) else set()
+    silent = [module.name for module in domain.modules if not module.reachable]
+    return role_status.find_running_modules(silent, [other.name for other in hosts]) if silent else set()
 
 
 async def _keys(data: Path) -> tuple[int, list[Problem], BackupReport | None]:

@@ -81,9 +81,14 @@ def reload() -> None:
         run("systemctl", "daemon-reload")
 
 
+def name_of(role: str) -> str:
+    """Return the unit of a role, such as ``keystead-module@1`` for ``module-1``."""
+    return f"keystead-{role.replace('-', '@')}"
+
+
 def of_host(modules: Iterable[str], *, devices: bool) -> list[str]:
     """Return what starts all roles of a host: the target, and the modules that it does not know, with their devices."""
-    further = [f"keystead-{name.replace('-', '@')}" for name in modules if name not in roles.MODULES]
+    further = [name_of(name) for name in modules if name not in roles.MODULES]
     return [TARGET, *further, *([one.replace("module", "device") for one in further] if devices else [])]
 
 

@@ -13,6 +13,7 @@ from keystead.cli import (
     backup,
     domain,
     host,
+    host_service,
     login,
     module,
     objects,
@@ -53,6 +54,7 @@ def options(
 app.command()(host.up)
 app.command()(host.init)
 app.command()(host.join)
+host.app.add_typer(host_service.app)
 
 
 @app.command()

@@ -71,11 +71,11 @@ def dump(configuration: msgspec.Struct) -> str:
     lines, tables = [], []
     for name, value in _chosen(configuration).items():
         if isinstance(value, dict) and value:
-            tables.append(f"\n[{name}]\n{_lines(value)}")
+            tables.append(f"\n[{name}]\n{format_fields(value)}")
         elif isinstance(value, list) and value and isinstance(value[0], msgspec.Struct):
-            tables.extend(f"\n[[{name}]]\n{_lines(_chosen(one))}" for one in value)
+            tables.extend(f"\n[[{name}]]\n{format_fields(_chosen(one))}" for one in value)
         else:
-            lines.append(_lines({name: value}))
+            lines.append(format_fields({name: value}))
     return "".join(lines + tables)
 
 
@@ -90,7 +90,8 @@ def _chosen(configuration: msgspec.Struct) -> dict[str, object]:
     return found
 
 
-def _lines(values: dict[str, object]) -> str:
+def format_fields(values: dict[str, object]) -> str:
+    """Return one line of TOML for each field."""
     return "".join(
         f"{name if _BARE.fullmatch(name) else _literal(name)} = {_literal(value)}\n" for name, value in values.items()
     )

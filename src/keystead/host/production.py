@@ -48,6 +48,10 @@ IDENTITY_TRAIL: Final = f"{roles.AUDIT}-{roles.AUTHENTICATION}"
 """Directory in which the authentication service offers its own."""
 ARCHIVER_KEY: Final = CONFIGURATION / "audit.pub"
 """Public key of the archiver, for the modules."""
+KEY_STORES_BACKING: Final = CONFIGURATION / "key-stores.toml"
+"""The operator's description of HSM clusters and proxies. The key store service's unit starts only if it exists."""
+KEY_STORES_KEY: Final = CONFIGURATION / "keystores.pub"
+"""Public key of the key store service, for the modules and the authentication service."""
 LINK_PORT: Final = 7601
 STORAGE_PORT: Final = 7680
 IDENTITY_PORT: Final = 7690
@@ -250,16 +254,19 @@ def configurations(choices: Choices) -> dict[str, msgspec.Struct]:
         domain=choices.domain,
         modules=[address(name) for name in choices.modules],
         repository=choices.repository(roles.CRYPTOGRAPHY),
+        key_stores=address(roles.KEY_STORES) if choices.key_stores else "",
         events=address(roles.EVENTS) if choices.events else "",
     )
     register = "" if choices.database is None else choices.repository(roles.AUTHENTICATION)
+    key_stores = [str(KEY_STORES_KEY)] if choices.key_stores else []
     found: dict[str, msgspec.Struct] = {
-        name: configuring.module(name, _root_slot(name, choices), choices, paths) for name in choices.modules
+        name: replace(configuring.module(name, _root_slot(name, choices), choices, paths), key_stores=key_stores)
+        for name in choices.modules
     }
     found[roles.COORDINATOR] = configuring.coordinator(
         replace(region, repository=choices.repository(roles.COORDINATOR)), paths, choices.name
     )
-    found[roles.AUTHENTICATION] = configuring.authentication(choices, [region], register, paths)
+    found[roles.AUTHENTICATION] = configuring.authentication(choices, [region], register, paths, key_stores)
     found[roles.CRYPTOGRAPHY] = configuring.cryptography(choices, [region], paths)
     agent = [roles.DATABASE] if own_database.is_own(choices.database) else []  # its configuration is written earlier
     if choices.name:
@@ -277,6 +284,9 @@ def configurations(choices: Choices) -> dict[str, msgspec.Struct]:
         certificate = {"tls_cert": choices.identity.tls_cert, "tls_key": choices.identity.tls_key}
         settings = replace(choices, port=IDENTITY_PORT, **certificate)
         found[roles.IDENTITY] = configuring.identity(settings, region, paths)
+    if choices.key_stores:
+        authentication = address(roles.AUTHENTICATION)
+        found[roles.KEY_STORES] = configuring.key_stores(choices, choices.key_stores, region, "", paths, authentication)
     if choices.issuer_hosts:
         found[roles.FETCHER] = configuring.fetcher(choices, paths)
     if choices.audit_archives:

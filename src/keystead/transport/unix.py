@@ -5,6 +5,7 @@ disconnected. The mode of the socket file decides who may connect, and PeerCrede
 """
 
 import asyncio
+import errno
 import fcntl
 import os
 import socket
@@ -285,6 +286,13 @@ def socket_path(address: str) -> Path:
             f"choose a folder whose sockets have paths of at most {_LONGEST_PATH} bytes",
         )
     return Path(path)
+
+
+def is_listening(address: str) -> bool:
+    """Return whether a process listens at an address, even one that is too busy to accept the connection."""
+    with socket.socket(socket.AF_UNIX) as probe:
+        probe.setblocking(False)  # noqa: FBT003 - it takes no keyword
+        return probe.connect_ex(str(socket_path(address))) in {0, errno.EAGAIN}  # EAGAIN: its queue is full
 
 
 def numbered(address: str, number: int) -> str:

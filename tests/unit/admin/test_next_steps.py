@@ -59,6 +59,13 @@ def test_a_service_manager_is_asked_where_it_runs_the_roles() -> None:
     assert "journalctl -u keystead-cryptography" in steps({}, domain())
 
 
+def test_nobody_is_advised_to_remove_a_module_that_runs() -> None:
+    """On an overloaded host, it misses the coordinator's timeout."""
+    (told,) = problems(WORKING, domain(module(reachable=False)), DATA, SEPARATED, running=["module-1"])
+    assert "although it runs" in told.what
+    assert "--lost" not in told.next_step
+
+
 def test_a_lost_host_is_one_problem() -> None:
     """Its module is not another one."""
     lost = module("host-b-module-1", reachable=False)

@@ -80,6 +80,7 @@ def test_every_sync_of_a_running_role_is_a_step() -> None:
         "admin/own_database.py",
         "admin/placing.py",
         "admin/production_host.py",
+        "admin/service_files.py",
         "bootstrap/database_clone.py",
     }
 

@@ -1,0 +1,74 @@
+"""Starts a service that was added to a host under systemd, and restarts the roles that must learn of it."""
+
+import time
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from keystead.admin import units
+from keystead.admin.console import command
+from keystead.admin.health import Health, health_of
+from keystead.errors import ForbiddenError, UnreachableError
+from keystead.host import production, roles
+from keystead.host.terminal import print_message
+
+RESTART_TIMEOUT_SECONDS: Final = 120.0
+_POLL_INTERVAL_SECONDS: Final = 0.2
+_MODULES: Final = "modules"
+_DEPENDENT_ROLES: Final[Mapping[str, tuple[str, ...]]] = {
+    roles.EVENTS: (_MODULES,),
+    roles.AUDIT: (roles.AUTHENTICATION, _MODULES),
+    roles.FETCHER: (roles.AUTHENTICATION,),
+    roles.KEY_STORES: (roles.AUTHENTICATION, roles.CRYPTOGRAPHY, roles.STORAGE, _MODULES),
+}
+"""The roles that read their settings for a service only when they start. The others reread them while they run."""
+
+
+def list_dependent_roles(service: str, configured: Sequence[str]) -> list[str]:
+    """Return which of the host's roles must restart for a service, in order."""
+    modules = [role for role in configured if roles.is_module(role)]
+    wanted = [role for name in _DEPENDENT_ROLES.get(service, ()) for role in (modules if name == _MODULES else [name])]
+    return [role for role in wanted if role in configured]
+
+
+def is_host_running() -> bool:
+    """Return whether systemd runs the roles of this host at present."""
+    return units.run("systemctl", "show", "--property=ActiveState", "--value", units.TARGET).strip() == "active"
+
+
+def require_ready(dependents: Sequence[str]) -> None:
+    """Raise ForbiddenError unless these roles are ready, so that no restart stops the last module that works."""
+    for role in dependents:
+        health = _read_health(role)
+        if not health.ready:
+            raise ForbiddenError(
+                f"{units.name_of(role)} would have to restart, but is not ready: {health.problem}",
+                f"repair it first; see {command('status')}",
+            )
+
+
+def start_service(service: str, dependents: Sequence[str]) -> None:
+    """Restart the dependent roles one after another, and then start the service; raises OperatorError."""
+    for role in dependents:
+        _restart(role, must_be_ready=True)
+    _restart(service, must_be_ready=False)  # it may wait for the quorum's approval
+
+
+def _restart(role: str, *, must_be_ready: bool) -> None:
+    unit = units.name_of(role)
+    units.run("systemctl", "restart", unit)
+    deadline = time.monotonic() + RESTART_TIMEOUT_SECONDS
+    while True:
+        health = _read_health(role)
+        if health.ready if must_be_ready else health.live:
+            break
+        if time.monotonic() > deadline:
+            raise UnreachableError(
+                f"{unit} does not work {RESTART_TIMEOUT_SECONDS:.0f} s after its start: {health.problem}",
+                f"read journalctl -u {unit}, and repeat the command",
+            )
+        time.sleep(_POLL_INTERVAL_SECONDS)
+    print_message(f"{unit} runs")
+
+
+def _read_health(role: str) -> Health:
+    return health_of(production.CONFIGURATION / f"{role}.toml")

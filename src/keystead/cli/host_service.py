@@ -1,0 +1,118 @@
+"""``keystead host add-service``: one command for each service that a production host can get later."""
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from keystead.cli.host import AuditKeep, IdentityTlsCert, IdentityTlsKey, Root
+from keystead.cli.options import WEEK, AsJson, Expires, Output, SignWith
+from keystead.host import roles
+from keystead.host.role_configuration import AUDIT_KEEP
+
+app = typer.Typer(name="add-service", help="Set up and start another service on this host.", no_args_is_help=True)
+
+
+@app.command()
+def storage(
+    *,
+    object_store: Annotated[str, typer.Option(metavar="URL", help="The S3-compatible store that keeps the objects.")],
+    object_store_credentials: Annotated[
+        Path,
+        typer.Option(
+            metavar="FILE",
+            resolve_path=True,
+            help="File with two lines: the access key id and the secret access key for that store.",
+        ),
+    ],
+    output: Output = None,
+    expires: Expires = WEEK,
+    sign_with: SignWith = None,
+    root: Root = Path("/"),
+    as_json: AsJson = False,
+) -> None:
+    """Add the storage service, and write the request that a quorum approves."""
+    from keystead.admin.domain.requests import RequestOptions
+    from keystead.admin.host_services import ServiceOptions, add_service
+    from keystead.admin.production_storage import ObjectStoreAccess
+
+    store = ObjectStoreAccess(object_store, object_store_credentials)
+    approval = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
+    service = ServiceOptions(role=roles.STORAGE, root=root, object_store=store)
+    raise typer.Exit(add_service(service, approval, as_json=as_json))
+
+
+@app.command()
+def identity(
+    *,
+    identity_tls_cert: IdentityTlsCert = None,
+    identity_tls_key: IdentityTlsKey = None,
+    output: Output = None,
+    expires: Expires = WEEK,
+    sign_with: SignWith = None,
+    root: Root = Path("/"),
+    as_json: AsJson = False,
+) -> None:
+    """Add the identity service (AWS STS and AWS IAM), and write the request that a quorum approves."""
+    from keystead.admin.domain.requests import RequestOptions
+    from keystead.admin.host_services import ServiceOptions, add_service
+
+    approval = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
+    service = ServiceOptions(
+        role=roles.IDENTITY, root=root, identity_tls_cert=identity_tls_cert, identity_tls_key=identity_tls_key
+    )
+    raise typer.Exit(add_service(service, approval, as_json=as_json))
+
+
+@app.command()
+def events(*, root: Root = Path("/"), as_json: AsJson = False) -> None:
+    """Add the event reader, so that accounts can look up who used their keys. Restarts one module after another."""
+    from keystead.admin.host_services import ServiceOptions, add_service
+
+    raise typer.Exit(add_service(ServiceOptions(role=roles.EVENTS, root=root), None, as_json=as_json))
+
+
+@app.command()
+def fetcher(
+    *,
+    issuer_host: Annotated[
+        list[str],
+        typer.Option(metavar="HOST", help="Fetch keys of identity providers from this host; may be repeated."),
+    ],
+    root: Root = Path("/"),
+    as_json: AsJson = False,
+) -> None:
+    """Add the fetcher of identity providers' keys. Restarts the authentication service."""
+    from keystead.admin.host_services import ServiceOptions, add_service
+
+    service = ServiceOptions(role=roles.FETCHER, root=root, issuer_hosts=tuple(issuer_host))
+    raise typer.Exit(add_service(service, None, as_json=as_json))
+
+
+@app.command()
+def audit(
+    *,
+    audit_archive: Annotated[
+        list[str],
+        typer.Option(
+            metavar="DIRECTORY-OR-URL",
+            help="Copy the audit trails to this directory, s3://BUCKET/PREFIX or syslog+tls://HOST; may be repeated.",
+        ),
+    ],
+    audit_keep: AuditKeep = AUDIT_KEEP,
+    root: Root = Path("/"),
+    as_json: AsJson = False,
+) -> None:
+    """Add the archiver of audit trails. Restarts the authentication service, and one module after another."""
+    from keystead.admin.host_services import ServiceOptions, add_service
+
+    service = ServiceOptions(role=roles.AUDIT, root=root, audit_archives=tuple(audit_archive), audit_keep=audit_keep)
+    raise typer.Exit(add_service(service, None, as_json=as_json))
+
+
+@app.command()
+def keystores(*, root: Root = Path("/"), as_json: AsJson = False) -> None:
+    """Add the key store service for /etc/keystead/key-stores.toml. Restarts the roles that use it, one at a time."""
+    from keystead.admin.host_services import ServiceOptions, add_service
+
+    raise typer.Exit(add_service(ServiceOptions(role=roles.KEY_STORES, root=root), None, as_json=as_json))

@@ -1,0 +1,183 @@
+"""``keystead host add-service`` leaves a host as ``keystead init`` would have made it with that service."""
+
+import json
+import shutil
+import stat
+import tomllib
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from keystead.admin import service_restarts
+from keystead.admin.domain import files
+from keystead.cli.app import run
+from keystead.core.domain.quorum import Rules
+from keystead.core.domain.state import Permission
+from keystead.host import production
+from keystead.host.data_directory import DataDirectory, Installation
+from keystead.host.endpoint import read_endpoint
+from keystead.host.system import HostDisk
+from keystead.host.terminal import Exit
+from keystead.persistence.domain_directory import publish_genesis
+from keystead.primitives.openssh import OperatorPublic
+from tests.acceptance.production_hosts import ProductionHost
+from tests.certificates import for_localhost
+from tests.simulators.parties import Parties, k_of, person
+
+ADA = person("ada")
+LINK = person("host-a", Permission.LINK)
+DATABASE = "postgresql://keystead@db.example/keystead?sslmode=require"
+OPTIONS = {
+    "storage": ("--object-store", "https://s3.example", "--object-store-credentials", "access-key"),
+    "identity": (),
+    "events": (),
+    "fetcher": ("--issuer-host", "issuer.example"),
+    "audit": ("--audit-archive", "syslog+tls://logs.example", "--audit-keep", "7"),
+}
+INIT_OPTIONS = OPTIONS | {"identity": ("--identity",), "events": ("--events",)}
+
+
+@pytest.fixture(autouse=True)
+def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("access-key").write_text("id\nsecret\n")
+    Path("password").write_text("of the database\n")
+
+
+def make_host(name: str, *options: str) -> Path:
+    """Return the root of a named host with TLS and PostgreSQL. Its data directory is complete, so no process starts."""
+    host = ProductionHost(Path(name).absolute())
+    directory = DataDirectory(host.state / production.INCOMING)
+    directory.prepare()
+    directory.begin()
+    parties = Parties([ADA, LINK], ["host-a-module-1", "host-a-module-2"], Rules(k_of(1, ADA)))
+    publish_genesis(HostDisk(directory.path / "domain", public=True), parties.genesis)
+    HostDisk(directory.path / "link").write("operator_key", LINK.key.dump())
+    HostDisk(directory.path / "link").write("operator_key.pub", LINK.key.public_line.encode())
+    if "--object-store" in options:
+        HostDisk(directory.path / "storage").write("operator_key", ADA.key.dump())
+    directory.complete(Installation("123456789012", "eu-central-1", parties.state.domain.hex(), DATABASE))
+    serving = ("--name", "host-a", "--host", "192.0.2.1", "--tls-name", "keys.example")
+    database = ("--database", DATABASE, "--database-password-file", "password")
+    assert run(["init", "--operator-key", "ada", "--root", str(host.root), *serving, *database, *options]) == 0
+    return host.root
+
+
+def add(root: Path, service: str, *options: str) -> int:
+    return run(["host", "add-service", service, "--root", str(root), *(options or OPTIONS.get(service, ()))])
+
+
+def read_configurations(root: Path) -> dict[str, Any]:
+    return {path.stem: tomllib.loads(path.read_text()) for path in (root / "etc/keystead").glob("*.toml")}
+
+
+def read_all(root: Path) -> dict[Path, bytes]:
+    return {path.relative_to(root): path.read_bytes() for path in root.rglob("*") if path.is_file()}
+
+
+@pytest.mark.parametrize("services", [*([name] for name in OPTIONS), list(OPTIONS), list(OPTIONS)[::-1]], ids="+".join)
+def test_the_host_is_as_if_it_had_been_set_up_with_the_services(services: list[str]) -> None:
+    later = make_host("later")
+    for service in services:
+        assert add(later, service) == 0
+        Path("1-add-operator.request").unlink(missing_ok=True)
+    at_once = make_host("at-once", *(option for service in services for option in INIT_OPTIONS[service]))
+    assert read_configurations(later) == read_configurations(at_once)
+    assert read_all(at_once).keys() <= read_all(later).keys()
+    assert read_endpoint(later / "var/lib/keystead") == read_endpoint(at_once / "var/lib/keystead")
+
+
+@pytest.mark.parametrize(("service", "permission"), [("storage", Permission.SERVE), ("identity", Permission.IDENTIFY)])
+def test_the_request_admits_the_key_under_the_name_of_the_host(
+    service: str, permission: Permission, capsys: pytest.CaptureFixture[str]
+) -> None:
+    root = make_host("host")
+    capsys.readouterr()
+    assert add(root, service, *OPTIONS[service], "--json", "--output", "request") == 0
+    printed = capsys.readouterr()
+    assert json.loads(printed.out)["changes"]["compare"][0]["fingerprint"] in printed.err
+    operator = files.read_request(Path("request"))[1].change.operator
+    folder = root / "var/lib/keystead" / service
+    assert (operator.name, operator.permissions) == (f"host-a-{service}", (permission,))
+    assert operator.public == OperatorPublic.from_line((folder / "operator_key.pub").read_text())
+    assert {stat.S_IMODE(path.stat().st_mode) for path in folder.iterdir()} == {0o600}
+    shares_tls_key = (folder / "tls.key").read_bytes() == (folder.parent / "cryptography/tls.key").read_bytes()
+    assert shares_tls_key == (service == "storage")
+
+
+@pytest.mark.parametrize("service", OPTIONS)
+def test_a_repetition_completes_an_interrupted_command_with_the_same_keys(service: str) -> None:
+    root = make_host("host")
+    shutil.copy(root / "etc/keystead/metrics.toml", "metrics.toml")
+    assert add(root, service) == 0
+    complete = read_all(root)
+    shutil.copy("metrics.toml", root / "etc/keystead")
+    Path("1-add-operator.request").unlink(missing_ok=True)
+    assert add(root, service) == 0
+    assert read_all(root) == complete
+
+
+def test_the_edits_of_an_operator_stay() -> None:
+    """A file whose layout cannot be edited by lines is rewritten, and kept beside the new one."""
+    folder = make_host("host") / "etc/keystead"
+    module, metrics = folder / "module-1.toml", folder / "metrics.toml"
+    module.write_text(f'# Our own.\naudit_listen = "unix:/run/own.sock"\n{module.read_text()}')
+    metrics.write_text(inline := 'port = 1  # ours\nprocesses = { link = "unix:l" }\n')
+    edited = module.read_text()
+    assert add(Path("host"), "events") == 0
+    assert module.read_text() == edited
+    assert tomllib.loads(metrics.read_text())["processes"].keys() == {"link", "events"}
+    assert (folder / "metrics.toml.former").read_text() == inline
+
+
+def test_modules_trust_a_new_key_store_service_beside_those_of_other_hosts() -> None:
+    root = make_host("host", *OPTIONS["storage"])
+    module = root / "etc/keystead/module-1.toml"
+    module.write_text(f'key_stores = ["/etc/keystead/other.pub"]\n{module.read_text()}')
+    (root / "etc/keystead/key-stores.toml").write_text('proxies = { "xks.example" = "192.0.2.2:443" }\n')
+    assert add(root, "keystores") == 0
+    found = read_configurations(root)
+    assert found["module-1"]["key_stores"] == ["/etc/keystead/other.pub", "/etc/keystead/keystores.pub"]
+    assert found["authentication"]["key_stores"] == ["/etc/keystead/keystores.pub"]
+    for role in ("cryptography", "storage"):
+        assert found[role]["regions"][0]["key_stores"] == found["keystores"]["listen"]
+    assert (root / "etc/keystead/keystores.pub").exists()
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (("storage", "--object-store", "s3.example", "--object-store-credentials", "access-key"), "not the URL"),
+        (("storage", "--object-store", "https://s3.example", "--object-store-credentials", "none"), "cannot read"),
+        (("identity", "--identity-tls-cert", "/etc/identity.pem"), "a certificate and its key"),
+        (("audit", "--audit-archive", "relative"), "absolute path"),
+        (("fetcher", "--issuer-host", "other.example"), "already has that service"),
+        (("keystores",), "key-stores.toml"),
+    ],
+)
+def test_bad_input_changes_nothing(
+    arguments: tuple[str, ...], message: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    root = make_host("host", *OPTIONS["fetcher"])
+    before = read_all(root)
+    assert add(root, *arguments) != 0
+    assert message in capsys.readouterr().err
+    assert read_all(root) == before
+
+
+def test_the_identity_service_never_shares_the_key_of_the_front_end(capsys: pytest.CaptureFixture[str]) -> None:
+    root = make_host("host")
+    certificate, key = (f"/{path.relative_to(root)}" for path in for_localhost(root / "etc"))
+    front_end = root / "etc/keystead/cryptography.toml"
+    text = front_end.read_text().replace(str(production.CERTIFICATE), certificate)
+    front_end.write_text(text.replace(str(production.CERTIFICATE_KEY), key))
+    for options in ((), ("--identity-tls-cert", certificate, "--identity-tls-key", key)):
+        assert add(root, "identity", *options) == Exit.USAGE
+        assert "could pose as the identity service" in capsys.readouterr().err
+
+
+def test_modules_restart_last_and_only_for_services_that_concern_them() -> None:
+    configured = ["module-1", "module-2", "authentication", "cryptography", "link"]
+    assert service_restarts.list_dependent_roles("storage", configured) == []
+    assert service_restarts.list_dependent_roles("keystores", configured) == [*configured[2:4], *configured[:2]]

@@ -1,0 +1,80 @@
+"""``keystead status`` finds each configured role, and tells a stopped one from a slow one."""
+
+import asyncio
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from keystead.admin import health, role_status, status
+from keystead.host import endpoint
+from keystead.transport import coordinator_client, monitoring
+
+
+@pytest.fixture(autouse=True)
+def short_timeouts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nothing here ever answers."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(monitoring, "DEADLINE", 0.01)
+    monkeypatch.setattr(coordinator_client, "DEADLINE", 0.01)
+    monkeypatch.setattr(endpoint, "PATIENCE", 0.01)
+    Path("run").mkdir()
+
+
+@contextmanager
+def listen_silently(path: str) -> Iterator[None]:
+    """Listen like a process that gets no time on a core."""
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(path)
+        listener.listen(0)
+        yield
+
+
+def configure(*roles: str) -> None:
+    for role in roles:
+        Path(f"{role}.toml").write_text(f'monitoring = "unix:{role}.sock"\n')
+
+
+def test_roles_that_were_added_by_hand_are_checked() -> None:
+    """Nothing but their own files names them, so the metrics exporter lacks them too."""
+    configure("identity", "events", "storage", "cryptography")
+    Path("metrics.toml").write_text('port = 1\n[processes]\nstorage = "unix:storage.sock"\n')
+    Path("fetcher.toml").write_text("no TOML")
+    with listen_silently("storage.sock"):
+        (damaged, *problems), warnings = asyncio.run(role_status.check_configured_roles(Path()))
+    assert "fetcher.toml is not TOML" in damaged.what
+    assert [problem.what for problem in problems] == [
+        "keystead-storage runs, but does not answer in time",
+        "keystead-identity does not answer",
+        "keystead-events does not answer",
+    ]
+    assert "systemctl start keystead-events" in problems[-1].next_step
+    assert len(warnings) == 2
+    assert 'add events = "unix:events.sock" to [processes]' in warnings[-1]
+
+
+@pytest.mark.parametrize("listening", ["front end", "coordinator", "nothing"])
+def test_a_service_that_is_too_slow_is_not_said_to_be_stopped(tmp_path: Path, listening: str) -> None:
+    with socket.socket() as front_end, listen_silently(f"run/{listening}.sock"):
+        front_end.bind(("127.0.0.1", 0))
+        if listening == "front end":
+            front_end.listen()
+        endpoint.write_endpoint(tmp_path, endpoint.Endpoint(f"http://127.0.0.1:{front_end.getsockname()[1]}", "r"))
+        report = asyncio.run(status._report(tmp_path))  # noqa: SLF001 - what is printed
+    expected = "the service does not run" if listening == "nothing" else "the service runs, but does not answer in time"
+    assert (report.healthy, report.problems[0].what) == (False, expected)
+
+
+def test_health_does_not_say_that_a_slow_role_is_stopped(capsys: pytest.CaptureFixture[str]) -> None:
+    configure("events")
+    with listen_silently("events.sock"):
+        health.show_health(Path("events.toml"), live=True, newest_domain=False, as_json=False)
+    assert capsys.readouterr().out.startswith("running, but does not answer in time")
+
+
+def test_only_modules_of_this_host_count_as_running() -> None:
+    members = ["host-a-module-1", "host-a-module-2", "host-b-module-1", "module-1", "module-11"]
+    with listen_silently("run/module-1.sock"):
+        assert role_status.find_running_modules(members, ["host-b"]) == {"host-a-module-1", "module-1"}
