@@ -64,13 +64,14 @@ class Disk:
         container = ["systemd-nspawn", "--quiet", f"--directory={root}", "--register=no", "--keep-unit"]
         container += [
             f"--machine=keystead-{uuid4().hex}",
+            "--kill-signal=SIGKILL",  # what it does on SIGTERM. If it were killed itself, the machine would run on
             "--link-journal=no",
             "--timezone=off",
             "--resolv-conf=off",
             *arguments,
         ]
         script = " && ".join([*self._list_mount_commands(root), f"exec {shlex.join(container)}"])
-        return ["setpriv", "--pdeathsig=KILL", "unshare", "--mount", "sh", "-c", script]
+        return ["setpriv", "--pdeathsig=TERM", "unshare", "--mount", "sh", "-c", script]
 
     def _list_mount_commands(self, root: Path) -> list[str]:
         return [
