@@ -459,6 +459,25 @@ def test_a_target_that_hangs_shows_in_the_status_and_can_be_switched_off(host, m
         released.set()
 
 
+def test_a_restart_does_not_hide_how_far_behind_the_target_is(host):
+    async def script():
+        started = asyncio.Event()
+
+        async def build_shipper(_settings):
+            started.set()
+            raise OperatorError("a backup target in S3 needs boto3", "install it")
+
+        backup = service.ContinuousBackup(host.context.disk, build_shipper, host.clock, host.context.report)
+        running = asyncio.create_task(backup.run())
+        await started.wait()
+        running.cancel()
+        return continuous_status.summarize_continuous_backup(Report("", tuple(backup.samples())))
+
+    host.clock.offset += 3_600_000
+    assert host.run(script()).lag_seconds >= 3_600
+    assert host.events == ["continuous_backup_failed"]
+
+
 def test_a_wrong_command_changes_nothing_and_prints_no_secret(host, capsys):
     settings = host.data / "coordinator" / state_files.SETTINGS
     before, s3 = settings.read_bytes(), host.folder / "s3.toml"

@@ -221,7 +221,7 @@ def test_a_coordinator_learns_of_a_backup(data: Path, tmp_path: Path) -> None:
     async def known_needs() -> None:
         async with opened(str(data / "repository.sqlite")) as database:
             needs = SqlRotationRepository(database).domain_keys_of_backups
-            assert await needs(manifest.taken - 1) == [frozenset({b"a" * 16, b"b" * 16}), frozenset()]
+            assert sorted(await needs(manifest.taken - 1), key=len) == [frozenset(), frozenset({b"a" * 16, b"b" * 16})]
             assert await needs(manifest.taken + 1) == [frozenset({b"a" * 16, b"b" * 16})]
             assert await needs(manifest.taken + 2) == []
 

@@ -7,10 +7,10 @@ from typing import Final
 
 from keystead.core import metrics
 from keystead.core.ports import Clock, Disk
-from keystead.errors import KeysteadError
+from keystead.errors import FormatError, KeysteadError
 from keystead.services.coordinator.continuous_backup import state_files
 from keystead.services.coordinator.continuous_backup.shipper import Shipper
-from keystead.services.coordinator.continuous_backup.state_files import BackupSettings
+from keystead.services.coordinator.continuous_backup.state_files import BackupSettings, Progress
 from keystead.services.coordinator.installation.coordinator import Reporter
 
 SHIP_INTERVAL_SECONDS: Final = 5.0
@@ -30,7 +30,7 @@ class ContinuousBackup:
         self._clock = clock
         self._report = report
         self._is_enabled = False
-        self._enabled_at = 0
+        self._complete_at_start = 0
         self._is_failing = False
         self._shipper: Shipper | None = None
 
@@ -39,7 +39,7 @@ class ContinuousBackup:
         if not self._is_enabled:
             return
         shipper = self._shipper
-        complete_at = self._enabled_at if shipper is None else shipper.complete_at
+        complete_at = self._complete_at_start if shipper is None else shipper.complete_at
         yield metrics.CONTINUOUS_BACKUP_LAG.sample(max(self._clock.now() - complete_at, 0) / 1000)
         yield metrics.CONTINUOUS_BACKUP_FAILING.sample(self._is_failing)
         yield metrics.CONTINUOUS_BACKUP_NEEDS_FULL.sample(shipper is not None and shipper.needs_full_backup)
@@ -49,7 +49,7 @@ class ContinuousBackup:
         """Follow the settings until cancelled."""
         while True:
             settings = self._read(state_files.SETTINGS)
-            self._is_enabled, self._enabled_at = settings is not None, self._clock.now()
+            self._is_enabled, self._complete_at_start = settings is not None, self._read_complete_at()
             self._shipper, self._is_failing = None, False
             # A task of its own, so that new settings also replace a shipper whose target hangs.
             shipping = None if settings is None else asyncio.create_task(self._ship_forever(settings))
@@ -86,6 +86,14 @@ class ContinuousBackup:
     async def _wait_for_change(self, name: str, content: bytes | None) -> None:
         while self._read(name) == content:  # noqa: ASYNC110 - another process writes it
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
+
+    def _read_complete_at(self) -> int:
+        """Return when the target last had everything, so that a restart does not hide how far behind it is."""
+        content = self._read(state_files.PROGRESS) or b""
+        try:
+            return state_files.decode_state_file(state_files.PROGRESS, content, Progress).complete_at
+        except FormatError:
+            return self._clock.now()
 
     def _read(self, name: str) -> bytes | None:
         """Return a file's content. One that cannot be read counts as damaged, which is reported, and not as missing."""
