@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from keystead import errors
 from keystead.admin.console import cell, command, plain_console, table_of
 from keystead.admin.identity_trail import acting
-from keystead.admin.policy_review import unmatched
+from keystead.admin.policy_review import describe_changed_meanings, unmatched
 from keystead.admin.process_credentials import ProcessCredentials, print_credentials
 from keystead.core.identities import register as registers
 from keystead.core.identities.managed_policies import effective
@@ -22,7 +22,6 @@ from keystead.core.identities.public_half import read_public_half
 from keystead.core.identities.sealing_keys import StoredRegister, TrailEnd
 from keystead.core.identities.session import StsSession, check_session, describe_session, iso_time
 from keystead.core.identities.session_ends import end_revived_sessions
-from keystead.core.identities.trust import trust_policy
 from keystead.core.policy.document import PolicyDocument, PolicyKind, parse
 from keystead.core.text import decode_text, describe_position, find_lookalike
 from keystead.host import data_directory, endpoint, folders, roles, system
@@ -145,41 +144,12 @@ class IdentityReport(msgspec.Struct, frozen=True):
     """Of asymmetric access keys, by id: the value of ``keystead:SignedWith`` in key policies."""
 
 
-def put_principal(data: Path, name: str, attachments: Attachments, *, as_json: bool) -> int:
-    """Create a user or role, or replace its attachments, and print its ARN."""
-    policies = tuple(_policy(path, PolicyKind.IDENTITY) for path in attachments.policies)
-    boundary = "" if attachments.boundary is None else _policy(attachments.boundary, PolicyKind.BOUNDARY)
-    tags = parse_pairs(attachments.tags)
-    trust = "" if attachments.trust is None else _policy(attachments.trust, PolicyKind.TRUST)
-    with lock_credentials(data, "put") as credentials:
-        arn = registers.arn_of(credentials.register, name)
-        prefix = registers.unique_id_prefix(arn)
-        unique_id = credentials.new_id(prefix) if prefix else arn.split(":")[4]
-        credentials.replace(
-            registers.put_identity(
-                credentials.register,
-                registers.Identity(
-                    arn,
-                    unique_id,
-                    policies,
-                    boundary,
-                    tags,
-                    default_key=attachments.default_key,
-                    trust=_trust(trust, credentials.register),
-                    longest=attachments.longest,
-                    created=system.HostClock().now(),
-                ),
-            )
-        )
-        return _print_identity(registers.find_identity(credentials.register, arn), as_json=as_json)
-
-
 def remove_principal(data: Path, name: str, *, as_json: bool) -> int:
     """Remove a user or role from the register."""
     with lock_credentials(data, "remove") as credentials:
         gone = registers.find_identity(credentials.register, name)
         credentials.replace(registers.remove_identity(credentials.register, name))
-        return _print_identity(gone, as_json=as_json)
+        return print_identity(gone, as_json=as_json)
 
 
 def make_access_key(data: Path, name: str, *, as_json: bool) -> int:
@@ -241,7 +211,7 @@ def revoke_access_key(data: Path, access_key_id: str, *, as_json: bool) -> int:
 
 def open_session(data: Path, name: str, options: SessionOptions, *, as_json: bool) -> int:
     """Print temporary credentials."""
-    policies = tuple(_policy(path, PolicyKind.SESSION) for path in options.attachments.policies)
+    policies = tuple(load_policy(path, PolicyKind.SESSION) for path in options.attachments.policies)
     credentials = _credentials(credentials_disk(data))
     identity, now = registers.find_identity(credentials.register, name), system.HostClock().now()
     session = StsSession(
@@ -279,21 +249,35 @@ def list_principals(data: Path, *, as_json: bool) -> int:
 
 
 def check_principals(data: Path, *, as_json: bool) -> int:
-    """Print what no request can match in the policies of all principals; ``Exit.WAITING`` if there is anything."""
-    found = {identity.arn: _problems(identity) for identity in read_effective(data)}
-    found = {arn: problems for arn, problems in found.items() if problems}
+    """Print what no request can match in stored policies, and statements that earlier versions evaluated differently.
+
+    Returns ``Exit.WAITING`` for the former only, because the latter are usually what their authors meant.
+    """
+    found: dict[str, list[str]] = {}
+    has_problems = False
+    for arn, documents in _list_policies(read_stored(data)):
+        problems = [problem for document in documents for problem in unmatched(document)]
+        changes = [change for document in documents for change in describe_changed_meanings(document)]
+        has_problems = has_problems or bool(problems)
+        if problems or changes:
+            found[arn] = list(dict.fromkeys([*problems, *changes]))
     if as_json:
         show_json(found)
     else:
-        show(*[f"{arn}: {problem}" for arn, problems in found.items() for problem in problems])
-    return Exit.WAITING if found else Exit.DONE
+        show(*[f"{arn}: {line}" for arn, lines in found.items() for line in lines])
+    return Exit.WAITING if has_problems else Exit.DONE
 
 
-def _problems(identity: registers.Identity) -> tuple[str, ...]:
-    policies = [(text, PolicyKind.IDENTITY) for text in identity.policies]
-    if identity.boundary:
-        policies.append((identity.boundary, PolicyKind.BOUNDARY))
-    return tuple(dict.fromkeys([problem for text, kind in policies for problem in unmatched(parse(text, kind))]))
+def _list_policies(stored: StoredRegister) -> Iterator[tuple[str, list[PolicyDocument]]]:
+    """Yield the ARN and policies of each principal, and of each managed policy that no principal has."""
+    for identity in effective(stored.identities, stored.policies):
+        texts = [(text, PolicyKind.IDENTITY) for text in identity.policies]
+        texts += [(identity.boundary, PolicyKind.BOUNDARY), (identity.trust, PolicyKind.TRUST)]
+        yield identity.arn, [parse(text, kind) for text, kind in texts if text]
+    in_use = {arn for identity in stored.identities for arn in (*identity.managed, identity.boundary)}
+    for policy in stored.policies:
+        if policy.arn not in in_use:
+            yield policy.arn, [parse(policy.text, PolicyKind.IDENTITY)]
 
 
 def read_stored(data: Path) -> StoredRegister:
@@ -392,7 +376,7 @@ def _unreadable(error: errors.Refusal) -> errors.OperatorError:
     return errors.OperatorError(f"cannot read the register of principals: {error}", "restore it from a backup")
 
 
-def _policy(path: Path, kind: PolicyKind) -> str:
+def load_policy(path: Path, kind: PolicyKind) -> str:
     """Return a policy as it is stored, and warn of what no request can match."""
     text, document = read_policy(path, kind)
     for problem in unmatched(document):
@@ -400,15 +384,8 @@ def _policy(path: Path, kind: PolicyKind) -> str:
     return msgspec.json.format(text, indent=_COMPACT)
 
 
-def _trust(policy: str, register: registers.Register) -> str:
-    """Return a trust policy as it is stored; raises ForbiddenError."""
-    try:
-        return trust_policy(policy, registers.PrincipalNames(register))
-    except errors.ServiceError as error:
-        raise errors.ForbiddenError(f"the trust policy is refused: {error.message}", "correct the policy") from None
-
-
-def _print_identity(identity: registers.Identity, *, as_json: bool) -> int:
+def print_identity(identity: registers.Identity, *, as_json: bool) -> int:
+    """Print the ARN of a principal, or all about it as JSON."""
     if as_json:
         show_json(_report(identity))
     else:

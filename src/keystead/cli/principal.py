@@ -22,6 +22,17 @@ class Purpose(StrEnum):
     KEY_STORES = "key-stores"
 
 
+class RemovableField(StrEnum):
+    """A field that ``keystead principal update --remove`` can clear."""
+
+    POLICIES = "policies"
+    MANAGED_POLICIES = "managed-policies"
+    BOUNDARY = "boundary"
+    TAGS = "tags"
+    DEFAULT_KEY = "default-key"
+    TRUST = "trust"
+
+
 Name = Annotated[
     str, typer.Argument(help="user/NAME, role/NAME or root in the installation's account, or an ARN in any account.")
 ]
@@ -59,11 +70,16 @@ def put(  # noqa: PLR0913, options of a command
     longest: Annotated[
         int, typer.Option(metavar="SECONDS", help="Maximum lifetime of sessions that others obtain of a role.")
     ] = HOUR,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before removing what the options leave out.")] = False,
     data: Data = DEFAULT_DATA,
     as_json: AsJson = False,
 ) -> None:
-    """Create a user, a role or an account's root user, or replace all that is attached to it except access keys."""
-    from keystead.admin.principal import Attachments, put_principal
+    """Create a user, a role or an account's root user, or replace all that is attached to it except access keys.
+
+    Prints what it removes, and asks first on a terminal. To change single fields, use update.
+    """
+    from keystead.admin.principal import Attachments
+    from keystead.admin.principal_update import put_principal
 
     attachments = Attachments(
         policies=tuple(policy or ()),
@@ -73,7 +89,54 @@ def put(  # noqa: PLR0913, options of a command
         trust=trust,
         longest=longest,
     )
-    raise typer.Exit(put_principal(data, name, attachments, as_json=as_json))
+    raise typer.Exit(put_principal(data, name, attachments, as_json=as_json, confirmed=yes))
+
+
+@app.command()
+def update(  # noqa: PLR0913, options of a command
+    name: Name,
+    *,
+    policy: Annotated[
+        list[Path] | None, typer.Option(help="File with a policy that replaces all inline policies; may be repeated.")
+    ] = None,
+    add_policy: Annotated[
+        list[Path] | None, typer.Option(help="File with a policy to add to the others; may be repeated.")
+    ] = None,
+    boundary: Annotated[Path | None, typer.Option(help="File with a permissions boundary, JSON.")] = None,
+    tag: Annotated[
+        list[str] | None, typer.Option(metavar="KEY=VALUE", help="A tag to add or change; may be repeated.")
+    ] = None,
+    remove_tag: Annotated[
+        list[str] | None, typer.Option(metavar="KEY", help="A tag to remove; may be repeated.")
+    ] = None,
+    default_key: Annotated[
+        str | None, typer.Option(metavar="KEY", help="Id, alias or ARN of the key for requests that name none.")
+    ] = None,
+    trust: Annotated[Path | None, typer.Option(help="File with a role's trust policy, JSON.")] = None,
+    longest: Annotated[
+        int | None, typer.Option(metavar="SECONDS", help="Maximum lifetime of sessions that others obtain of a role.")
+    ] = None,
+    remove: Annotated[
+        list[RemovableField] | None, typer.Option(help="What to remove, before other options apply; may be repeated.")
+    ] = None,
+    data: Data = DEFAULT_DATA,
+    as_json: AsJson = False,
+) -> None:
+    """Change what the options name of a user, a role or an account's root user, and keep everything else."""
+    from keystead.admin.principal_update import PrincipalUpdate, update_principal
+
+    options = PrincipalUpdate(
+        policies=tuple(policy or ()),
+        added_policies=tuple(add_policy or ()),
+        boundary=boundary,
+        tags=tuple(tag or ()),
+        removed_tags=tuple(remove_tag or ()),
+        default_key=default_key,
+        trust=trust,
+        longest=longest,
+        removed_fields=tuple(remove or ()),
+    )
+    raise typer.Exit(update_principal(data, name, options, as_json=as_json))
 
 
 @app.command()
@@ -175,7 +238,10 @@ def list_(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
 
 @app.command()
 def check(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
-    """List actions and condition keys in policies that no request has; exit status 6 if there are any."""
+    """List what no request can match in policies; exit status 6 if there is any.
+
+    Also lists statements that versions before 0.4 evaluated differently. These do not affect the exit status.
+    """
     from keystead.admin.principal import check_principals
 
     raise typer.Exit(check_principals(data, as_json=as_json))

@@ -70,6 +70,11 @@ def stream(lines: Iterable[str]) -> bool:
     return True
 
 
+def is_interactive() -> bool:
+    """Whether a person is at a terminal, and no program captures the output."""
+    return sys.stdin.isatty() and sys.stdout.isatty() and sys.stderr.isatty()
+
+
 def confirm(question: str) -> bool | None:
     """Ask the person at the terminal to type yes; return None if there is nobody to ask."""
     if not sys.stdin.isatty():

@@ -102,6 +102,7 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], Exit]] = {
         Exit.NOT_FOUND,
     ),
     "principal put": (("user/ada", *NOWHERE), Exit.NOT_FOUND),
+    "principal update": (("user/ada", "--tag", "team=red", *NOWHERE), Exit.NOT_FOUND),
     "principal key": (("user/ada", *NOWHERE), Exit.NOT_FOUND),
     "principal session": (("role/app", "--name", "ada", *NOWHERE), Exit.NOT_FOUND),
     "principal end-sessions": (("user/ada", *NOWHERE), Exit.NOT_FOUND),

@@ -86,10 +86,10 @@ function refused(error) {
         Version: "2012-10-17",
         Statement: { Effect: "Allow", Action: ["*", "keystead:DescribeDomain"], Resource: "*" },
     });
-    const commands = h("pre", {}, `echo '${policy}' > account.json\nkeystead principal put root --policy account.json`);
+    const commands = h("pre", {}, `echo '${policy}' > account.json\nkeystead principal update root --add-policy account.json`);
     return card("Operators decide who sees the domain", [
         quiet(
-            "Its state concerns all accounts, so not even a root user sees it by default. An operator allows it to the first account with these commands, and to another one with the ARN of its root user. They replace the policy that the account has.",
+            "Its state concerns all accounts, so not even a root user sees it by default. An operator allows it to the first account with these commands, and to another one with the ARN of its root user. If the account has a policy already, leave out the action *, which would widen it.",
         ),
         scrolling("Commands", commands),
     ]);

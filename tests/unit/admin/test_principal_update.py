@@ -1,0 +1,120 @@
+"""``keystead principal put`` says what it removes, ``update`` keeps it, and ``check`` lists changed meanings."""
+
+# ruff: noqa: F811, the imported fixtures are parameters too
+
+import io
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from keystead.admin import principal_update
+from keystead.host.system import HostDisk
+from keystead.host.terminal import Exit
+from keystead.persistence.domain_directory import publish_format_level
+from tests.unit.admin.test_principal import ACCOUNT, Shell, data, shell  # noqa: F401, fixtures
+from tests.unit.services.authentication.test_web_identity import GITHUB, trust
+
+GUARDRAIL = {"Effect": "Deny", "Action": "kms:ScheduleKeyDeletion", "Resource": "*"}
+EVERYTHING = {"Effect": "Allow", "Action": "*", "Resource": "*"}
+
+
+def write_policy(path: Path, *statements: dict[str, Any]) -> str:
+    """Write a policy to a file, and return its path."""
+    path.write_text(json.dumps({"Version": "2012-10-17", "Statement": statements}))
+    return str(path)
+
+
+def read_principal(shell: Shell, name: str) -> Any:
+    """Return what is stored about a principal."""
+    return next(entry for entry in shell.told("list") if entry["arn"].endswith(name))
+
+
+@pytest.fixture
+def guarded(shell: Shell, tmp_path: Path) -> Shell:
+    """A shell whose account has a service control policy."""
+    shell.told("put", "root", "--policy", write_policy(tmp_path / "guardrail.json", EVERYTHING, GUARDRAIL))
+    return shell
+
+
+def type_at_terminal(monkeypatch: pytest.MonkeyPatch, answer: str) -> None:
+    """Make the command believe that a person types this answer."""
+    typed = io.StringIO(f"{answer}\n")
+    typed.isatty = lambda: True
+    monkeypatch.setattr("sys.stdin", typed)
+    monkeypatch.setattr(principal_update, "is_interactive", lambda: True)
+
+
+def test_put_in_a_script_removes_and_prints_what_it_removed(guarded: Shell, capsys: pytest.CaptureFixture[str]) -> None:
+    (policy,) = read_principal(guarded, "root")["policies"]
+    assert guarded.status("put", "root", "--default-key", "alias/general") == Exit.DONE
+    printed = capsys.readouterr()
+    assert printed.out == f"arn:aws:iam::{ACCOUNT}:root\n"
+    assert f"service control policy policy-1: {policy}" in printed.err
+    assert read_principal(guarded, "root")["policies"] == []
+
+
+@pytest.mark.parametrize(
+    ("answer", "options", "left"), [("no", (), 1), ("", (), 1), ("yes", (), 0), ("no", ("--yes",), 0)]
+)
+def test_put_on_a_terminal_asks_first(
+    guarded: Shell, monkeypatch: pytest.MonkeyPatch, answer: str, options: tuple[str, ...], left: int
+) -> None:
+    type_at_terminal(monkeypatch, answer)
+    status = guarded.status("put", "root", "--default-key", "alias/general", *options)
+    root = read_principal(guarded, "root")
+    assert (status != Exit.DONE, len(root["policies"]), root["default_key"] == "") == (bool(left), left, bool(left))
+
+
+def test_put_asks_nothing_if_it_removes_nothing(
+    guarded: Shell, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    type_at_terminal(monkeypatch, "no")
+    guarded.told("put", "root", "--policy", str(tmp_path / "guardrail.json"), "--default-key", "alias/general")
+    guarded.told("put", "user/new")
+
+
+def test_update_changes_one_field_and_keeps_the_others(shell: Shell, tmp_path: Path) -> None:
+    first, second = write_policy(tmp_path / "first", EVERYTHING), write_policy(tmp_path / "second", GUARDRAIL)
+    expected = shell.told(
+        "put", "user/ada", "--policy", first, "--boundary", first, "--tag", "team=red", "--tag", "a=b"
+    )
+    (allowing,), (denying,) = expected["policies"], shell.told("put", "user/bob", "--policy", second)["policies"]
+    for options, changes in (
+        (("--default-key", "alias/general"), {"default_key": "alias/general"}),
+        (("--tag", "Team=blue"), {"tags": {"a": "b", "Team": "blue"}}),
+        (("--remove-tag", "a"), {"tags": {"Team": "blue"}}),
+        (("--add-policy", second), {"policies": [allowing, denying], "policy_names": ["policy-1", "policy-2"]}),
+        (("--add-policy", second), {}),
+        (("--policy", second), {"policies": [denying], "policy_names": ["policy-1"]}),
+        (("--remove", "boundary"), {"boundary": ""}),
+    ):
+        expected |= changes
+        assert shell.told("update", "user/ada", *options) == expected == read_principal(shell, "user/ada")
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [("root",), ("user/nobody", "--tag", "a=b"), ("root", "--remove-tag", "a"), ("root", "--default-key", "no key")],
+)
+def test_a_wrong_update_changes_nothing(guarded: Shell, arguments: tuple[str, ...]) -> None:
+    before = guarded.told("list")
+    assert guarded.status("update", *arguments) != Exit.DONE
+    assert guarded.told("list") == before
+
+
+def test_check_lists_statements_whose_meaning_has_changed(shell: Shell, tmp_path: Path) -> None:
+    publish_format_level(HostDisk(tmp_path / "domain"), 3)
+    shell.told("replace-keys")
+    listing = {"Effect": "Deny", "Action": "s3:List*", "Resource": "arn:aws:s3:::*"}
+    shell.told("put", "user/changed", "--policy", write_policy(tmp_path / "changed", EVERYTHING, listing))
+    unchanged = (listing | {"Resource": "*"}, listing | {"Action": "s3:GetObject"})
+    shell.told("put", "user/unchanged", "--policy", write_policy(tmp_path / "unchanged", *unchanged))
+    admitted = json.loads(trust())["Statement"]
+    nested = admitted | {"Effect": "Deny", "Condition": {"StringEquals": {f"{GITHUB}:realm_access.roles": "guest"}}}
+    shell.told("put", "role/changed", "--trust", write_policy(tmp_path / "trust", admitted, nested))
+    found = {arn.rpartition(":")[2]: lines for arn, lines in shell.told("check").items()}
+    assert found.keys() == {"user/changed", "role/changed"}
+    assert ["statement 2 now applies to s3:ListAllMyBuckets" in line for line in found["user/changed"]] == [True]
+    assert ["realm_access.roles" in line for line in found["role/changed"]] == [True]
