@@ -147,7 +147,9 @@ _OF_ROLES = {
         "pass",
         "unit/services/authentication/test_identity_trail.py",
     ),
-    "a trust policy keeps names": Mistake(_TRUST, "existing.get(name, name))", "name)", _OF_TRUST),
+    "a trust policy keeps names": Mistake(
+        _TRUST, "PolicyKind.TRUST, existing, author", "PolicyKind.TRUST, {}, author", _OF_TRUST
+    ),
     "tags need no permission": Mistake(_ROLE, '("sts:TagSession",) if tags else ()', "()", _TAKING),
     "a chain begins anew with each link": Mistake(_ROLE, "before.began", "before.issued", _TAKING),
     "a chain forgets its origin": Mistake(_ROLE, "before.origin or before.key.id", "before.key.id", _TAKING),

@@ -7,6 +7,7 @@ from keystead.core.identities.last_used import LastUseTracker
 from keystead.core.identities.request_quotas import RequestLimiter
 from keystead.core.ports import Clock
 from keystead.errors import NotWrittenDown
+from keystead.host.request_quotas import compute_identity_rates
 from keystead.host.role_configuration import AuthenticationConfiguration
 from keystead.host.system import HostDisk
 from keystead.persistence.domain_directory import format_level
@@ -28,9 +29,9 @@ def build_last_use_store(
     )
 
 
-def build_limiter(_configuration: AuthenticationConfiguration, clock: Clock) -> RequestLimiter:
+def build_limiter(configuration: AuthenticationConfiguration, clock: Clock) -> RequestLimiter:
     """Return the limiter of requests to AWS STS and AWS IAM; raises UsageError."""
-    return RequestLimiter({}, clock.monotonic)
+    return RequestLimiter(compute_identity_rates(configuration.request_quotas), clock.monotonic)
 
 
 def log_failed_request(log: Log, request: str, kind: str) -> None:

@@ -189,6 +189,7 @@ def authentication(
         hosts=paths.hosts,
         cores=settings.cores,
         fetcher=paths.address(roles.FETCHER) if settings.issuer_hosts else "",
+        request_quotas=request_quotas.read(settings.request_quotas),
         **_archived(roles.AUTHENTICATION, settings, paths),
     )
 

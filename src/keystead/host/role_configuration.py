@@ -198,7 +198,7 @@ class AuthenticationConfiguration(Archived, frozen=True, forbid_unknown_fields=T
     """Cores of its host. It has a process for each six of them. 0 means all that it may use."""
     fetcher: SetByUp[str] = ""
     """Address of the fetcher, which gets the keys of identity providers; empty if there is none."""
-    request_quotas: dict[str, float] = {}
+    request_quotas: SetByUp[dict[str, float]] = {}
     """Requests per second to AWS STS and AWS IAM, by the name of the quota; ``all`` sets those that are not named."""
 
 

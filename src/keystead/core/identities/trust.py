@@ -17,7 +17,7 @@ from keystead.core.policy.compiled import CompiledPolicy, compile_policy
 from keystead.core.policy.condition_keys import ignoring_case
 from keystead.core.policy.document import Effect, PolicyDocument, PolicyKind, Statement, parse
 from keystead.core.policy.malformed import malformed
-from keystead.core.policy.named_principals import hide_foreign_ids, principals_in, rename_in_policy
+from keystead.core.policy.named_principals import principals_in, rename_in_policy, replace_arns_by_ids
 
 _POLICIES: Final = 1_024
 """Limit for compiled policies in the cache."""
@@ -68,12 +68,10 @@ def trust_policy(text: str, names: PrincipalNames, author: str | None = None) ->
             _require_subject(statement)
     named = principals_in(text)
     existing = names.existing(named)
-    if author is not None:
-        existing = hide_foreign_ids(text, existing, author)
     unknown = named.difference(existing, existing.values())
     if unknown:  # worded as AWS IAM does. Terraform knows it, and tries again for those who come later
         raise malformed(f'Invalid principal in policy: "AWS":"{min(unknown)}"')
-    return rename_in_policy(text, lambda name: existing.get(name, name))
+    return replace_arns_by_ids(text, PolicyKind.TRUST, existing, author)
 
 
 def shown_trust_policy(stored: str, names: PrincipalNames) -> str:

@@ -17,7 +17,7 @@ from keystead.core.policy.document import PolicyKind, parse
 from keystead.core.policy.evaluation import AttachedPolicies, evaluate, evaluate_retirement
 from keystead.core.policy.grants import Grant, NewGrant, depends_on_request, retiring
 from keystead.core.policy.key_policy import keep_changeable
-from keystead.core.policy.named_principals import hide_foreign_ids, rename_in_policy, require_existing_principals
+from keystead.core.policy.named_principals import replace_arns_by_ids, require_existing_principals
 from keystead.core.policy.principals import Principal
 from keystead.core.policy.request import EvaluationRequest, RequestContext, of_principal, of_time
 from keystead.core.policy.signers import signers_in
@@ -110,7 +110,7 @@ class PolicyAuthorizer:
                 names a principal that does not exist, or would lock the caller out and the check is not bypassed.
         """
         cached = self._throttled(context, lambda budget: compile_policy(parse(policy, budget=budget)))
-        require_existing_principals(cached, hide_foreign_ids(policy, context.claims.existing, context.account))
+        require_existing_principals(cached, context.claims.existing)
         if not bypass_lockout_check:
             caller = _caller(context)
             request, identity = (
@@ -118,7 +118,7 @@ class PolicyAuthorizer:
                 self._attached_policies(context),
             )
             self._throttled(context, lambda budget: keep_changeable(request, cached, identity, budget))
-        stored = rename_in_policy(policy, lambda name: context.claims.existing.get(name, name))
+        stored = replace_arns_by_ids(policy, PolicyKind.KEY, context.claims.existing, context.account)
         return AdmittedPolicy(stored, signers_in(cached))
 
     def _throttled(self, context: OperationContext, work: Callable[[Budget], T]) -> T:

@@ -25,9 +25,9 @@ from keystead.core.policy.document import PolicyKind, parse
 from keystead.core.policy.evaluation import AttachedPolicies, evaluate_bucket
 from keystead.core.policy.malformed import malformed
 from keystead.core.policy.named_principals import (
-    hide_foreign_ids,
     principals_in,
     rename_in_policy,
+    replace_arns_by_ids,
     require_existing_principals,
 )
 from keystead.core.policy.request import EvaluationRequest, of_principal, of_time
@@ -333,11 +333,11 @@ class StorageAuthorizer:
             policy = compile_policy(document)
             if not access.concerns_bucket(policy, bucket.name):
                 raise malformed("Policy has invalid resource")
-            existing = hide_foreign_ids(body.decode(), self._existing(body.decode()), bucket.account)
+            existing = self._existing(body.decode())
             require_existing_principals(policy, existing)
+            return replace_arns_by_ids(body.decode(), PolicyKind.KEY, existing, bucket.account)
         except ServiceError as error:
             raise ServiceError("MalformedPolicy", error.message) from None
-        return rename_in_policy(body.decode(), lambda name: existing.get(name, name))
 
     def _existing(self, policy: str) -> dict[str, str]:
         return self._credentials.existing(tuple(principals_in(policy)))

@@ -26,6 +26,7 @@ from keystead.services.storage.copies import Copies
 from keystead.services.storage.customers import AuthenticationService, Customers, KeyService, ReceivedRequest
 from keystead.services.storage.deletions import delete_several, parse_deletions
 from keystead.services.storage.listings import Listings
+from keystead.services.storage.missing_objects import hide_missing_object
 from keystead.services.storage.object_locks import ObjectLocks
 from keystead.services.storage.object_store import ObjectStore, require_success
 from keystead.services.storage.objects import Objects, selected
@@ -142,7 +143,8 @@ class Application:
                 return await self._preflight(http)
             received = replace(self._receive(http), sharing=sharing)
             operation = received.parsed.operation.name
-            answer = await self._serve.get(operation, self._relay)(received, http)
+            async with hide_missing_object(self._customers, received):
+                answer = await self._serve.get(operation, self._relay)(received, http)
             if not answer.prepared:
                 answer.headers["x-amz-request-id"] = format_request_id(request_id).decode()
             self.served[operation, ""] += 1

@@ -3,14 +3,16 @@
 import dataclasses
 import json
 from base64 import b64encode
-from contextlib import nullcontext
 from itertools import product
 from typing import Any
 
 import pytest
 
+from keystead.core.keys.record import POLICY
+from keystead.core.operations.access.policies import rename_principals
 from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.operations.table import OPERATIONS
+from keystead.core.policy.document import MAX_SIZE
 from keystead.core.protocols.aws_json.decoding import decode
 from keystead.errors import ServiceError
 from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, SimulatedService, refused
@@ -99,11 +101,29 @@ def test_the_other_key_of_a_request_reveals_nothing(accounts: TwoAccounts, actio
         assert others == [first] * 3, (source, target)
 
 
-@pytest.mark.parametrize(("account", "is_accepted"), [(ACCOUNT, True), (OTHER_ACCOUNT, False)])
-def test_a_key_policy_cannot_look_up_the_name_behind_a_foreign_unique_id(account: str, *, is_accepted: bool) -> None:
-    arn, unique_id = f"arn:aws:iam::{account}:user/carol", "AIDAEXAMPLEEXAMPLE222"
+CAROL_ID = "AIDAEXAMPLEEXAMPLE222"
+
+
+def create_service_with_user(arn: str) -> SimulatedService:
+    """Return a service in which this user exists."""
     service = SimulatedService(policies=PolicyAuthorizer())
-    service._existing = lambda _: {arn: unique_id}  # noqa: SLF001, as the authentication service finds both names
-    service.create(policy=build_policy(arn, "kms:*"), bypass_policy_lockout_safety_check=True)
-    with nullcontext() if is_accepted else refused("MalformedPolicyDocumentException"):
-        service.create(policy=build_policy(unique_id, "kms:*"), bypass_policy_lockout_safety_check=True)
+    service._existing = lambda _: {arn: CAROL_ID}  # noqa: SLF001, as the authentication service finds both names
+    return service
+
+
+@pytest.mark.parametrize(("account", "shows_name"), [(ACCOUNT, True), (OTHER_ACCOUNT, False)])
+def test_a_key_policy_cannot_look_up_the_name_behind_a_foreign_unique_id(account: str, *, shows_name: bool) -> None:
+    arn = f"arn:aws:iam::{account}:user/carol"
+    service = create_service_with_user(arn)
+    for written, expected in ((arn, arn), (CAROL_ID, arn if shows_name else CAROL_ID)):
+        key_id = service.create(policy=build_policy(written, "kms:*"), bypass_policy_lockout_safety_check=True)
+        stored = service.records[key_id].attachments[POLICY].decode()
+        shown = rename_principals({"Policy": stored}, lambda name: {CAROL_ID: arn}.get(name, name))["Policy"]
+        assert json.loads(stored) == json.loads(build_policy(CAROL_ID, "kms:*"))
+        assert json.loads(shown) == json.loads(build_policy(expected, "kms:*"))
+
+
+def test_a_policy_that_would_be_too_long_as_it_is_stored_is_refused() -> None:
+    service = create_service_with_user(f"arn:aws:iam::{OTHER_ACCOUNT}:user/carol")
+    with refused("LimitExceededException"):
+        service.create(policy=build_policy(CAROL_ID, "kms:*").ljust(MAX_SIZE), bypass_policy_lockout_safety_check=True)

@@ -78,12 +78,11 @@ def test_a_trust_policy_cannot_look_up_the_name_behind_a_foreign_unique_id() -> 
     def trusting(name: str) -> str:
         return build_policy({"Effect": "Allow", "Principal": {"AWS": name}, "Action": "sts:AssumeRole"})
 
-    iam.create_role(RoleName="shared", AssumeRolePolicyDocument=trusting(arn))
-    for name in (unique_id, "AIDAEXAMPLEEXAMPLE333"):
-        with pytest.raises(ClientError, match="Invalid principal in policy"):
-            iam.create_role(RoleName="lookup", AssumeRolePolicyDocument=trusting(name))
-        with pytest.raises(ClientError, match="Invalid principal in policy"):
-            iam.update_assume_role_policy(RoleName="shared", PolicyDocument=trusting(name))
+    for role, name, other in (("by-arn", arn, unique_id), ("by-id", unique_id, arn)):
+        made = iam.create_role(RoleName=role, AssumeRolePolicyDocument=trusting(name))["Role"]
+        assert made["AssumeRolePolicyDocument"] == json.loads(trusting(name))
+        iam.update_assume_role_policy(RoleName=role, PolicyDocument=trusting(other))
+        assert iam.get_role(RoleName=role)["Role"]["AssumeRolePolicyDocument"] == json.loads(trusting(other))
 
 
 def test_the_creator_of_a_role_can_tag_its_sessions_unless_a_service_control_policy_denies_it() -> None:

@@ -64,8 +64,10 @@ def test_a_deny_that_no_request_can_match_is_refused(
 def test_a_bucket_policy_cannot_look_up_the_name_behind_a_foreign_unique_id(service: Service) -> None:
     arn, unique_id = f"arn:aws:iam::{STRANGER}:user/carol", "AIDAEXAMPLEEXAMPLE222"
     service.credentials.replace(put_identity(service.credentials.register, Identity(arn, unique_id)))
-    verdicts = [put_policy(service, Principal={"AWS": name}, Action="s3:*", Resource="*") for name in (arn, unique_id)]
-    assert list(map(type, verdicts)) == [PermittedRequest, Denied]
+    for name in (arn, unique_id):
+        record = put_policy(service, Principal={"AWS": name}, Action="s3:*", Resource="*").record
+        shown = service.permitted("GET", "/bucket?policy=", record=record).content
+        assert json.loads(shown)["Statement"]["Principal"] == {"AWS": name}
 
 
 @pytest.mark.parametrize(
