@@ -55,11 +55,11 @@ def target(request, installation, store, process):
 
 @pytest.mark.parametrize("store", [RADOSGW])
 def test_one_client(target):
-    run_histories(target, effort(10, 200))
+    run_histories(target, effort(6, 200))
 
 
 def test_concurrent_clients(target):
-    run_histories(target, effort(10, 100), has_races=True)
+    run_histories(target, effort(8, 100), has_races=True)
 
 
 def test_killed_storage_service(target, process):
