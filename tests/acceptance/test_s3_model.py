@@ -101,7 +101,8 @@ def test_a_null_delete_marker_of_an_earlier_release_refuses_writes_until_it_is_d
 
 
 def test_a_copy_onto_itself_changes_only_the_null_version(installation, history):
-    write(history, b"content")
+    write(history, bytes(5 * 1024**2))
+    history.call("list_object_versions")
     read_stored_metadata = partial(object_store(installation).head_object, Bucket=history.bucket, Key="a")
     before = read_stored_metadata()["Metadata"]
     copy_onto_itself(history, "null", MetadataDirective="REPLACE", Metadata={"step": "1"})
@@ -141,6 +142,9 @@ def test_locks_keep_versions_readable_and_are_not_copied(target):
     history.call("put_object_retention", Key="a", Retention={"Mode": "GOVERNANCE", "RetainUntilDate": FUTURE_DATES[0]})
     copy_onto_itself(history, first)
     copy_onto_itself(history, ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=FUTURE_DATES[1])
+    history.call("put_object", Key="b", Body=b"draft", Tagging="state=draft", ObjectLockLegalHoldStatus="ON")
+    history.call("put_bucket_lifecycle_configuration", LifecycleConfiguration=EXPIRE_DRAFTS)
+    history.expire()
     marker = history.call("delete_object", Key="a").members["VersionId"]
     history.call("put_object_legal_hold", Key="a", LegalHold={"Status": "ON"})
     history.call("head_object", Key="a", VersionId=marker)

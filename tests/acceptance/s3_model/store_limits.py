@@ -20,6 +20,7 @@ from tests.acceptance.s3_model.reference import (
 
 SEAWEEDFS, RADOSGW = "SeaweedFS", "radosgw"
 REFUSAL = "NotImplemented"
+_SEAWEEDFS_CHUNK_BYTES = 4 * 1024**2
 
 
 def may_refuse(model: Bucket, store: str, request: Request) -> bool:
@@ -109,9 +110,13 @@ def tolerate(model: Bucket, store: str, request: Request, response: Response) ->
 
 
 def _tolerate_listed_null_versions(model: Bucket, request: Request, response: Response) -> Response:
-    """Allow another ETag for a multipart version ``null``, and another position if it may be on another page."""
+    """Allow another ETag for a version ``null`` in several pieces, and another position in a listing with pages."""
     expected = model.list_object_versions(**request.arguments)["Versions"]
-    etags = {entry[0]: entry[3] for entry in expected if entry[1] == NULL and not entry[3].endswith('-0"')}
+    etags = {
+        key: etag
+        for key, version_id, _, etag, size in expected
+        if version_id == NULL and (size >= _SEAWEEDFS_CHUNK_BYTES or not etag.endswith('-0"'))
+    }
     listed = [
         (key, version_id, is_latest, etags.get(key, etag) if version_id == NULL else etag, size)
         for key, version_id, is_latest, etag, size in response.members["Versions"]
@@ -132,10 +137,13 @@ def _may_omit_marker(model: Bucket, store: str, request: Request) -> bool:
 def expire(model: Bucket, keys: list[str], current_markers: dict[str, str]) -> None:
     """Expire the current versions of these keys. ``current_markers`` has the ids that the store has chosen.
 
-    Stores may give the delete marker an id although versioning is suspended, and remove markers that hide nothing.
+    Stores may leave a locked version current, give the delete marker an id although versioning is suspended, and remove
+    markers that hide nothing.
     """
     for key in keys:
         versions = model.versions(key)
+        if key not in current_markers and (versions[0].is_held or versions[0].lock_mode):
+            continue
         kept = [version for version in versions if version.id != NULL or model.versioning == "Enabled"]
         model.objects[key] = [Version(current_markers.get(key, NULL)), *kept] if model.versioning else []
     for key, versions in model.objects.items():
