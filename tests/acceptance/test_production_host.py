@@ -146,6 +146,7 @@ def end_a_session_from_another_host(first: ProductionHost, second: ProductionHos
 
     iam = first.client(report, "iam")
     user = iam.create_user(UserName="ada")["User"]["Arn"]
+    assert "Set names in identity.toml" in keystead("status", "--data", str(first.state), "--json").stdout
     trust = {"Statement": {"Effect": "Allow", "Principal": {"AWS": user}, "Action": "sts:AssumeRole"}}
     role = iam.create_role(RoleName="app", AssumeRolePolicyDocument=json.dumps(trust))["Role"]["Arn"]
     key = iam.create_access_key(UserName="ada")["AccessKey"]

@@ -182,6 +182,7 @@ def _check(options: HostOptions) -> None:
     elif options.database_password is not None:
         raise UsageError("a SQLite file has no password", "omit --database-password-file, or give --database")
     up.check_issuer_hosts(options.issuer_hosts)
+    up.check_identity_names(options.identity_names, has_service=options.identity)
     RUNNERS[options.layout].check(options)
     if options.start and not (RUNNERS[options.layout].has_units and options.root == Path("/")):
         raise UsageError("only the units of this host can be started here", "omit --start")

@@ -25,7 +25,15 @@ from keystead.core.protocols.coordination import ModuleStatus, RotationStatus, S
 from keystead.core.protocols.monitoring import Report
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError
 from keystead.host import data_directory, own_database, roles, terminal
-from keystead.host.endpoint import LISTED, Endpoint, list_identity, principal_command, read_endpoint, working_parts
+from keystead.host.endpoint import (
+    LISTED,
+    SEPARATED,
+    Endpoint,
+    list_identity,
+    principal_command,
+    read_endpoint,
+    working_parts,
+)
 from keystead.host.system import HostClock
 from keystead.persistence.engine import display_name, is_url, opened
 from keystead.persistence.key_reader import SqlKeyReader
@@ -352,7 +360,18 @@ async def _identity_warnings(endpoint: Endpoint, data: Path) -> list[str]:
     parts = await working_parts(endpoint.host or url.hostname or "", url.port or 0, tls=url.scheme == "https")
     if not parts.get(LISTED, True):
         return [f"the domain does not list the identity service: {list_identity(data)}"]
-    return [] if parts and all(parts.values()) else ["the identity service does not work: read its log"]
+    if not parts or not all(parts.values()):
+        return ["the identity service does not work: read its log"]
+    reports = await read_reports(UnixNetwork(), {roles.IDENTITY: _monitoring_address(roles.IDENTITY)})
+    return find_identity_name_warnings(reports[roles.IDENTITY], endpoint.isolation)
+
+
+def find_identity_name_warnings(identity: Report | None, isolation: str) -> list[str]:
+    """Return a warning if the identity service of a production host accepts requests signed for any host name."""
+    if identity is None or isolation != SEPARATED or metrics.IDENTITY_NAMES.sample(0) not in identity.samples:
+        return []
+    risk = "the identity service accepts requests signed for any host, so a front end could forward them"
+    return [f"{risk}. Set names in identity.toml: see docs/how-to/identity-service.md"]
 
 
 def _warnings() -> list[str]:

@@ -16,6 +16,7 @@ from keystead.host.configuring import Settings
 from keystead.host.data_directory import DEFAULT_ACCOUNT, DEFAULT_REGION, DataDirectory, check_choices, places
 from keystead.host.listener import bind, check_exposure
 from keystead.host.plan import IdentityEndpoint, Plan, Storage
+from keystead.host.role_configuration import AUTHORITY_PATTERN
 from keystead.persistence.engine import display_name, is_url
 
 SUPERVISE: Final = "supervise"
@@ -257,6 +258,16 @@ def _check_files(options: UpOptions) -> None:
         read_backing(_file(options.key_stores, "TOML"), HostClock())
     check_archives(options.audit_archives)
     check_issuer_hosts(options.issuer_hosts)
+    check_identity_names(options.identity_names, has_service=options.identity_port is not None)
+
+
+def check_identity_names(names: Sequence[str], *, has_service: bool) -> None:
+    """Raise UsageError for a name that no client could sign a request for, or names without an identity service."""
+    if names and not has_service:
+        raise UsageError("--identity-name needs an identity service", "add --identity")
+    for name in names:
+        if re.match(AUTHORITY_PATTERN, name) is None:
+            raise UsageError(f"{name!r} is not HOST or HOST:PORT", "write it without https:// and a path")
 
 
 def check_issuer_hosts(hosts: Sequence[str]) -> None:

@@ -86,6 +86,15 @@ IdentityTlsCert = Annotated[Path | None, typer.Option(help="Certificate chain of
 IdentityTlsKey = Annotated[
     Path | None, typer.Option(help="Its private key, PEM, which only the identity service's user can read.")
 ]
+IdentityNames = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--identity-name",
+        metavar="HOST:PORT",
+        help="Where clients reach the identity service, which refuses requests signed for others; may be repeated.",
+        show_default="it accepts all",
+    ),
+]
 Events = Annotated[bool, typer.Option("--events", help="Let accounts look up who used their keys (LookupEvents).")]
 IssuerHosts = Annotated[
     list[str] | None,
@@ -252,6 +261,7 @@ def up(  # noqa: PLR0913, options of a command
     identity_port: Annotated[
         int, typer.Option(min=0, max=65535, help="The port of the identity service; 0 takes a free one.")
     ] = IDENTITY_PORT,
+    identity_name: IdentityNames = None,
     issuer_host: IssuerHosts = None,
     device: Devices = None,
     cores: Cores = None,
@@ -279,6 +289,7 @@ def up(  # noqa: PLR0913, options of a command
         storage_port=storage_port if storage else None,
         weed=weed,
         identity_port=identity_port if identity else None,
+        identity_names=tuple(identity_name or ()),
         issuer_hosts=tuple(issuer_host or ()),
         devices=tuple(device or ()),
         cores=cores or ALL,
@@ -331,6 +342,7 @@ def init(  # noqa: PLR0913, options of a command
     identity: WithIdentity = False,
     identity_tls_cert: IdentityTlsCert = None,
     identity_tls_key: IdentityTlsKey = None,
+    identity_name: IdentityNames = None,
     issuer_host: IssuerHosts = None,
     database: Annotated[
         str | None,
@@ -391,6 +403,7 @@ def init(  # noqa: PLR0913, options of a command
         identity=identity,
         identity_tls_cert=identity_tls_cert,
         identity_tls_key=identity_tls_key,
+        identity_names=tuple(identity_name or ()),
         issuer_hosts=tuple(issuer_host or ()),
         quorum=quorum or len(operator_key) // 2 + 1,
         start=start,
@@ -424,6 +437,7 @@ def join(  # noqa: PLR0913, options of a command
     identity: WithIdentity = False,
     identity_tls_cert: IdentityTlsCert = None,
     identity_tls_key: IdentityTlsKey = None,
+    identity_name: IdentityNames = None,
     issuer_host: IssuerHosts = None,
     database: Annotated[
         str | None,
@@ -470,6 +484,7 @@ def join(  # noqa: PLR0913, options of a command
         identity=identity,
         identity_tls_cert=identity_tls_cert,
         identity_tls_key=identity_tls_key,
+        identity_names=tuple(identity_name or ()),
         issuer_hosts=tuple(issuer_host or ()),
         start=start,
     )

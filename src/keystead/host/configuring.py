@@ -46,6 +46,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """Days that archived parts stay on this disk."""
     events: bool = False
     """Whether accounts can look up who used their keys."""
+    identity_names: tuple[str, ...] = ()
+    """Each ``HOST`` or ``HOST:PORT`` at which clients reach the identity service; without any, it accepts all."""
     issuer_hosts: tuple[str, ...] = ()
     """Hosts from which the keys of identity providers are fetched; without any, the host has no fetcher."""
     strict: bool = True
@@ -269,6 +271,7 @@ def identity(
         listener=listener,
         tls_cert=_text(settings.tls_cert),
         tls_key=_text(settings.tls_key),
+        names=list(settings.identity_names),
         monitoring=paths.monitoring_address(roles.IDENTITY),
         group_may_connect=paths.is_separated,
         hosts=paths.hosts,

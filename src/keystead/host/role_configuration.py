@@ -313,7 +313,7 @@ class IdentityConfiguration(_Monitored, frozen=True, forbid_unknown_fields=True)
     """Whether members of the process's group may connect to ``monitoring``, or only this user."""
     hosts: str = ""
     """TOML file with the other hosts of the domain, which ``keystead host`` writes; read again while it runs."""
-    names: list[Annotated[str, msgspec.Meta(pattern=AUTHORITY_PATTERN)]] = []
+    names: SetByUp[list[Annotated[str, msgspec.Meta(pattern=AUTHORITY_PATTERN)]]] = []
     """Each ``HOST`` or ``HOST:PORT`` in clients' URLs. Requests signed for another are refused; empty accepts all."""
 
 

@@ -417,8 +417,9 @@ def test_a_storage_service_is_set_up_on_request(root: Path, tmp_path: Path) -> N
 
 def test_an_identity_service_is_set_up_on_request(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The front end cannot read the key of its certificate. A domain that was founded without it has to list it."""
-    init(root, identity=True, tls_names=("keys.example",))
+    init(root, identity=True, tls_names=("keys.example",), identity_names=("keys.example:7690",))
     found = load(root / "etc" / "keystead" / "identity.toml", IdentityConfiguration)
+    assert found.names == ["keys.example:7690"]
     assert (found.port, found.tls_cert, found.domain) == (7690, "/etc/keystead/identity.pem", DECIDED.domain)
     state = root / "var" / "lib" / "keystead"
     for file in (found.operator_key, found.tls_key or ""):

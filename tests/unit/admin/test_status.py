@@ -11,7 +11,7 @@ from keystead.admin.status import DomainReport, ModuleReport, ServiceStatus
 from keystead.core import metrics
 from keystead.core.protocols import monitoring
 from keystead.host import roles
-from keystead.host.endpoint import Endpoint, working_parts, write_endpoint
+from keystead.host.endpoint import ISOLATION, SEPARATED, Endpoint, working_parts, write_endpoint
 
 
 def test_a_trouble_is_shown_as_it_was_told(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -114,6 +114,13 @@ def test_an_older_register_in_the_database_is_told() -> None:
     assert "older users" in " ".join(warnings[1])
     assert "replace-keys" in " ".join(warnings[2])
     assert "no host gives" in " ".join(warnings[3])
+
+
+def test_a_production_host_warns_of_an_identity_service_without_names() -> None:
+    without, with_names = (monitoring.Report("", (metrics.IDENTITY_NAMES.sample(count),)) for count in (0, 1))
+    assert "Set names" in status.find_identity_name_warnings(without, SEPARATED)[0]
+    assert status.find_identity_name_warnings(with_names, SEPARATED) == []
+    assert status.find_identity_name_warnings(without, ISOLATION) == []
 
 
 def test_front_ends_of_the_first_version_are_understood() -> None:

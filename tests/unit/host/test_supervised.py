@@ -37,6 +37,7 @@ WITH_EVERY_OPTION = replace(
     audit_archives=("/archive",),
     audit_keep=1,
     events=True,
+    identity_names=("identity.example:7690",),
     issuer_hosts=("issuer.example",),
 )
 ONLY_IN_PRODUCTION = {"strict", "name", "address"}
