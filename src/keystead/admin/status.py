@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from keystead.admin import database_servers, next_steps, role_status
+from keystead.admin.backup import continuous_status
 from keystead.admin.console import ago, command, plain_console, table_of
 from keystead.admin.database_servers import ServerReport
 from keystead.admin.domain.documents import DomainSource, read_domain
@@ -109,6 +110,8 @@ class ServiceStatus(msgspec.Struct, frozen=True):
     backup: BackupReport | None = None
     database_servers: list[ServerReport] = []
     """Those of a database that the hosts run themselves."""
+    continuous_backup: continuous_status.ContinuousBackupReport | None = None
+    """None if this host has none, or if its coordinator does not answer."""
 
 
 def show_status(data: Path, *, as_json: bool) -> int:
@@ -141,6 +144,7 @@ async def _report(data: Path) -> ServiceStatus:
     away = [one.name for one in hosts if not one.connected]
     running = _find_running(domain, hosts, endpoint.host or url.hostname or "", url.port or 0)
     of_roles, unwatched = await role_status.check_units() if parts or domain else ([], [])
+    continuous_backup = await _read_continuous_backup()
     return ServiceStatus(
         healthy=bool(parts) and all(works for name, works in parts.items() if name != "primary") and not closed,
         endpoint=endpoint.url,
@@ -159,6 +163,7 @@ async def _report(data: Path) -> ServiceStatus:
             *of_servers,
             *closed,
             *next_steps.problems_of_rotation(None if domain is None else await _rotation(), data),
+            *continuous_status.find_continuous_backup_problems(continuous_backup, data),
         ],
         warnings=[
             *_warnings(),
@@ -174,6 +179,7 @@ async def _report(data: Path) -> ServiceStatus:
         database=display_name(repository) if is_url(repository) else "",
         backup=backup,
         database_servers=servers,
+        continuous_backup=continuous_backup,
     )
 
 
@@ -229,6 +235,11 @@ async def _servers(repository: str) -> tuple[list[ServerReport], list[Problem]]:
         return [], []
     (agent,) = (await read_reports(UnixNetwork(), {roles.DATABASE: _monitoring_address(roles.DATABASE)})).values()
     return database_servers.servers_in(agent), list(database_servers.problems(agent))
+
+
+async def _read_continuous_backup() -> continuous_status.ContinuousBackupReport | None:
+    reports = await read_reports(UnixNetwork(), {roles.COORDINATOR: _monitoring_address(roles.COORDINATOR)})
+    return continuous_status.summarize_continuous_backup(reports[roles.COORDINATOR])
 
 
 def backup_warnings(backup: BackupReport | None, data: Path) -> list[str]:
@@ -406,7 +417,8 @@ def _print(report: ServiceStatus, data: Path) -> None:
     if report.database:
         console.print(f"database   {database_servers.summary(report.database_servers) or report.database}")
     console.print(f"keys       {_UNKNOWN if report.keys is None else report.keys}")
-    console.print(f"backup     {_UNKNOWN if report.keys is None else _backup(report.backup)}")
+    continuous = continuous_status.describe_continuous_backup(report.continuous_backup)
+    console.print(f"backup     {_UNKNOWN if report.keys is None else _backup(report.backup)}{continuous}")
     if report.domain is None:
         console.print("domain     unknown: the coordinator does not answer")
         _print_advice(report)
