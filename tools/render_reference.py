@@ -67,6 +67,7 @@ A copy with new metadata (`x-amz-metadata-directive: REPLACE`) also needs the pe
 CreateBucket with tags also needs s3:PutBucketTagging.
 To copy an object with its tags takes s3:GetObjectTagging there and s3:PutObjectTagging, too.
 RewrapObject is Keystead's own: `POST /BUCKET/KEY?rewrap`, or `keystead objects rewrap`.
+A policy that denies s3:UpdateObjectEncryption, or s3:*, also denies it. It cannot move a locked version to another key.
 
 ## Conditions
 
@@ -116,6 +117,8 @@ All else is answered with `NotImplemented`, and never ignored:
 | Lifecycle rules with the object store of `keystead up` | carried out once an hour; one with a transition is refused, because it has no storage classes |
 | Space with the object store of `keystead up` | that of deleted objects is free within a quarter of an hour, once they are a third of a file. With less than 1 % of the disk free, it stores no more, and gives only the space of deleted buckets back: empty and delete one, or free space elsewhere |
 | CORS | a web page reads only answers that the rules of a bucket allow; without rules, none |
+| Records of changed objects and of uploads | deleted with their object, upload or bucket. After an overwrite or a lifecycle rule, a daily sweep deletes them, usually within two days |
+| A damaged record of a changed object | `InvalidObjectState`, until it is restored or the object is replaced |
 | Changes of tags and metadata | the first one in a bucket takes a second |
 | Copies of an object onto itself | change its metadata and keep its date, if it is the version `null` and versioning is not enabled |
 | Slow clients | if 512 clients read or send content, one with less than 256 KiB a second may lose its connection to the next one |

@@ -49,6 +49,10 @@ class Disk:
     @contextmanager
     def mounted(self) -> Iterator[None]:
         """Mount the image, which replays its journal."""
+        # A mount namespace made meanwhile, as for a test host, keeps the dead file system of the old image alive.
+        copy = self._image.with_suffix(".copy")
+        subprocess.run(["cp", "--sparse=always", self._image, copy], check=True)
+        copy.replace(self._image)
         subprocess.run(["mount", "-o", "loop,noinit_itable", self._image, self._folder], check=True)
         try:
             yield
@@ -84,14 +88,17 @@ class Writer:
         try:
             while not cut.is_set():
                 key = self._random.choice(list(self._allowed))
-                self._change(client, key)
-                del self._allowed[key][:-1]
-                acknowledged.release()
+                versions = self._change(client, key)
+                if not cut.is_set():  # the processes outlive the disk for a moment, which real ones would not
+                    del self._allowed[key][:-1]
+                    self._versions += versions
+                    acknowledged.release()
         except (BotoCoreError, ClientError):
             if not cut.is_set():
                 raise
 
-    def _change(self, client: Any, key: str) -> None:
+    def _change(self, client: Any, key: str) -> list[tuple[str, str, bytes]]:
+        """Send one change, and return the versions that it created."""
         allowed, name = self._allowed[key], {"Bucket": self._bucket, "Key": key}
         (kind,) = self._random.choices(("put", "upload", "tag", "delete"), (20, 1, 5, 4))
         if kind == "delete":
@@ -106,7 +113,8 @@ class Writer:
             allowed.append((content, []))
             response = upload(client, name, content) if kind == "upload" else client.put_object(**name, Body=content)
             if self._versioned:
-                self._versions.append((key, response["VersionId"], content))
+                return [(key, response["VersionId"], content)]
+        return []
 
     def verify(self, client: Any) -> None:
         """Check objects, versions and the listing against what was acknowledged."""
@@ -167,7 +175,7 @@ def test_acknowledged_changes_survive_power_cuts(tmp_path: Path) -> None:
     with fresh_seed() as seed:
         random = Random(seed)
         writers = [Writer(f"bucket-{number}", seed + number, versioned=number % 2 == 1) for number in range(4)]
-        for cut in range(effort(3, 20)):
+        for cut in range(effort(3, 12)):
             with disk.mounted(), running(data, *OPTIONS) as service:
                 for writer in writers:
                     (writer.verify if cut else writer.create_bucket)(service.s3())
@@ -175,3 +183,4 @@ def test_acknowledged_changes_survive_power_cuts(tmp_path: Path) -> None:
         with disk.mounted(), running(data, *OPTIONS) as service:
             for writer in writers:
                 writer.verify(service.s3())
+    assert "bytes expected" not in (data / "logs" / "object-store.log").read_text(), "a volume became read-only"

@@ -53,3 +53,23 @@ def decrypt(
 
     signer = read_signer(credentials, region)
     raise typer.Exit(decrypt_object(object_name(source, version_id), target, object_store, signer, as_json=as_json))
+
+
+@app.command("check-store")
+def check_store(
+    *,
+    object_store: Annotated[str, typer.Option(metavar="URL", help="The S3-compatible object store to check.")],
+    credentials: Annotated[
+        Path,
+        typer.Option(metavar="FILE", help="Its access key id and secret access key, one per line."),
+    ],
+    region: Annotated[str, typer.Option(help="The region that requests to it are signed for.")] = "us-east-1",
+    as_json: AsJson = False,
+) -> None:
+    """Try what the storage service needs of an object store, in temporary buckets, and report what is safe there."""
+    from keystead.host.object_store import read_signer, require_packages
+
+    require_packages()
+    from keystead.admin.store_check.command import check_store
+
+    raise typer.Exit(check_store(object_store, read_signer(credentials, region), as_json=as_json))

@@ -31,6 +31,7 @@ from keystead.host.plan import Role
 from keystead.host.synchronous_files import is_synchronous, make_synchronous
 from keystead.host.system import HostDisk
 from keystead.host.weed import WeedBuild, check_volumes, inspect_build
+from keystead.host.weed_volumes import trim_interrupted_writes
 from keystead.primitives.certificates import self_signed
 
 _MODULES: Final = ("aiohttp", "awscrt")
@@ -162,7 +163,7 @@ def prepare(build: WeedBuild, ports: Sequence[int], now: int, randomness: Random
     """Write the configuration of the object store in this data directory, and return its role.
 
     The first start creates the access keys. ``now`` is in milliseconds since the epoch. Raises OperatorError if the
-    stored files cannot be made synchronous.
+    stored files cannot be changed.
     """
     disk = HostDisk(OBJECT_STORE)
     certificate, key = self_signed([_HOST], now)
@@ -176,9 +177,10 @@ def prepare(build: WeedBuild, ports: Sequence[int], now: int, randomness: Random
         (OBJECT_STORE / folder).mkdir(mode=0o700, exist_ok=True)
     try:
         make_synchronous(OBJECT_STORE / _OBJECTS)
+        trim_interrupted_writes(OBJECT_STORE / _OBJECTS, build.offset_bytes)
     except OSError as error:
         raise OperatorError(
-            f"cannot make writes to {(OBJECT_STORE / _OBJECTS).absolute()} synchronous: {error.strerror}",
+            f"cannot prepare the objects in {(OBJECT_STORE / _OBJECTS).absolute()}: {error.strerror}",
             "check that this user owns the folder and all files in it",
         ) from None
     return Role(

@@ -57,6 +57,7 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], Exit]] = {
     "health": (("--config", "none.toml"), Exit.NOT_FOUND),
     "identify": (("unix:nobody.sock",), Exit.UNREACHABLE),
     "restore": (("none.backup", *NOWHERE), Exit.NOT_FOUND),
+    "objects check-store": (("--object-store", "http://127.0.0.1", "--credentials", "none"), Exit.FAILED),
     "objects decrypt": (
         ("s3://documents/plans", "plans", "--object-store", "http://127.0.0.1", "--credentials", "none"),
         Exit.FAILED,

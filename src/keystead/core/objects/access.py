@@ -41,6 +41,8 @@ class ObjectAccess(msgspec.Struct, frozen=True, gc=False):
     """The object, its version or the bucket; empty for the list of buckets."""
     in_source: bool = False
     """Whether it is what the request copies."""
+    needs_allow: bool = True
+    """False if it is enough that no policy denies it explicitly."""
 
     @property
     def resource(self) -> str:
@@ -71,6 +73,9 @@ def accesses(
         needed += [ObjectAccess(action, target) for action in _OBJECT_LOCK_ACTIONS]
     if operation.name == "GetObjectAttributes":
         needed.append(ObjectAccess("s3:GetObjectVersion" if target.version else "s3:GetObject", target))
+    if operation.name == "RewrapObject":
+        # Our own action is outside s3:*, so a Deny of s3:* has to stop it through Amazon S3's name for the same change.
+        needed.append(ObjectAccess("s3:UpdateObjectEncryption", target, needs_allow=False))
     if source is not None:
         read = "s3:GetObjectVersion" if source.version else "s3:GetObject"
         needed.append(ObjectAccess(read, source, in_source=True))

@@ -20,7 +20,7 @@ from keystead.core.objects.policy_mistakes import require_effective_denies
 from keystead.core.policy.budget import Budget, EvaluationThrottle
 from keystead.core.policy.compiled import CompiledPolicy, compile_policy
 from keystead.core.policy.condition_keys import Values
-from keystead.core.policy.decision import Allowed, Denial, PolicyDecision, reason_for_denial
+from keystead.core.policy.decision import Allowed, Denial, ExplicitDeny, PolicyDecision, reason_for_denial
 from keystead.core.policy.document import PolicyKind, parse
 from keystead.core.policy.evaluation import AttachedPolicies, evaluate_bucket
 from keystead.core.policy.malformed import malformed
@@ -189,7 +189,7 @@ class StorageAuthorizer:
         decide = self._prepare_decisions(judged)
         for needed in wanted:
             asked, decision = decide(needed, access.inherited(judged.parsed, needed, judged.request.data_keys))
-            if not isinstance(decision, Allowed):
+            if not isinstance(decision, Allowed) and (needed.needs_allow or isinstance(decision, ExplicitDeny)):
                 raise ServiceError("AccessDenied", _reason(decision, asked))
 
     def _may_learn_of_absence(self, judged: _Judged) -> bool:

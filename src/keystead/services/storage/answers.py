@@ -60,6 +60,7 @@ _STATUS: Final[Mapping[str, int]] = {
     "BucketAlreadyOwnedByYou": 409,
     "InternalError": 500,
     "InvalidAccessKeyId": 403,
+    "InvalidObjectState": 403,
     "InvalidPartNumber": 416,
     "InvalidRange": 416,
     "MethodNotAllowed": 405,

@@ -236,6 +236,19 @@ def allow(action, resource, effect="Allow", **more):
     return {"Version": "2012-10-17", "Statement": [statement]}
 
 
+@pytest.mark.parametrize("action", ["s3:*", "s3:UpdateObjectEncryption"])
+def test_denying_s3_actions_stops_a_rewrap(service, action):
+    """Allowing its own action is still enough."""
+    rewrap, permission = ("POST", "/bucket/a/key?rewrap="), allow("keystead:RewrapObject", "*")
+    user = service.user("rewrapper", permission)
+    assert service.permitted(*rewrap, user, data_keys=(DATA_KEY,)).key_requests
+    policy = json.dumps(allow(action, "arn:aws:s3:::bucket/*", "Deny", Principal="*")).encode()
+    record = service.permitted("PUT", "/bucket?policy=", body=policy).record
+    assert service.refused(*rewrap, user, data_keys=(DATA_KEY,), record=record) == "AccessDenied"
+    denied = service.user("denied", permission, allow(action, "*", "Deny"))
+    assert service.refused(*rewrap, denied, data_keys=(DATA_KEY,)) == "AccessDenied"
+
+
 def test_headers_may_be_in_any_language(service):
     """Signed as the bytes that they are."""
     assert service.permitted("PUT", "/bucket/a/key", headers={"x-amz-meta-name": "Às  9h,  voilà"})

@@ -1,0 +1,53 @@
+"""``keystead objects check-store`` and the deletion of the service's records, on Ceph's gateway."""
+
+import asyncio
+import json
+from collections.abc import Iterator
+
+import pytest
+
+from keystead.admin.store_check.checks import CHECKS
+from keystead.admin.store_check.command import Outcome, run_checks
+from keystead.host.object_store import read_signer
+from keystead.host.system import HostClock
+from keystead.host.terminal import Exit
+from keystead.services.storage import object_store
+from keystead.services.storage.store_products import StoreProduct
+from tests.acceptance.object_cleanup import Backend, check_amendments_follow_their_versions, check_uploads_leave_nothing
+from tests.acceptance.radosgw import Gateway, running_radosgw
+from tests.acceptance.service import Service
+from tests.acceptance.storage_process import running_storage
+from tests.acceptance.test_check_store import check_store, list_temporary_buckets
+
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
+
+
+@pytest.fixture(scope="module")
+def gateway(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateway]:
+    """Return a running gateway."""
+    with running_radosgw(tmp_path_factory.mktemp("radosgw") / "ceph") as started:
+        yield started
+
+
+def test_the_gateway_is_safe_apart_from_its_known_faults(gateway: Gateway) -> None:
+    result = check_store(gateway.url, gateway.credentials, "--json")
+    report = json.loads(result.stdout)
+    assert (result.returncode, report["product"], report["usable"]) == (Exit.DONE, "Ceph", True), result.stdout
+    assert {check["outcome"] for check in report["checks"]} == {"safe", "limited"}, result.stdout
+    assert list_temporary_buckets(Backend(gateway.url, gateway.credentials)) == []
+
+
+def test_the_checks_find_those_faults_in_an_unknown_store(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(object_store, "recognize_product", lambda _: StoreProduct.OTHER)
+    store = object_store.ObjectStore(gateway.url, read_signer(gateway.credentials, "us-east-1"), HostClock())
+    report = asyncio.run(run_checks(store))
+    failed = {check.behaviour: check.detail for check in report.checks if check.outcome is not Outcome.SAFE}
+    assert failed.keys() == {check.behaviour for check in CHECKS if check.handled_for is StoreProduct.CEPH}, failed
+    assert report.buckets_left == []
+
+
+def test_records_are_deleted_with_their_objects_and_uploads(storage: Service, gateway: Gateway) -> None:
+    with running_storage(storage.data, gateway) as process:
+        backend = Backend(gateway.url, gateway.credentials)
+        check_amendments_follow_their_versions(process.s3(), backend)
+        check_uploads_leave_nothing(process.s3(), backend)
