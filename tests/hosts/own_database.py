@@ -81,3 +81,4 @@ def wait_for_service_users(site: Site) -> None:
     expected = {"keystead_authentication", "keystead_coordinator", "keystead_cryptography"}
     primary = wait_until_complete(site)["primary"]
     wait_until(lambda: set(query(primary, sessions).split()) == expected)
+    assert json.loads(primary.attempt("keystead status --json").stdout)["keys"] is not None

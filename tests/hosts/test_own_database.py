@@ -135,6 +135,7 @@ def test_status_names_a_full_disk_a_stuck_standby_and_a_dead_primary(image: Disk
         own_database.wait_for_service_users(site)
         servers = wait_until_complete(site)
         full, successor = servers["primary"], servers["synchronous"]
+        successor.run("keystead backup --to keystead.backup")
         with full.fill_disk():
             wait_until(lambda: standings(successor)[successor.name] == "primary")
             wait_until(lambda: answer(site.client(successor.name, retries=ONCE).create_key) == "served")

@@ -15,6 +15,7 @@ import msgspec
 
 from keystead.core.format_level import NEWEST
 from keystead.errors import ForbiddenError, OperatorError, UsageError
+from keystead.host import own_database
 from keystead.host.configuration import dump, load
 from keystead.host.folders import require_own
 from keystead.host.system import HostDisk, sync_names
@@ -112,6 +113,10 @@ def repository_of(data: Path) -> str:
     installation = DataDirectory(data).installation()
     if installation is None or installation.repository is None:
         return str(data / REPOSITORY)
+    # The URL is that of the authentication service, whose user in the hosts' own database reaches only the registers.
+    coordinator = (data / "coordinator").absolute()
+    if own_database.is_own(installation.repository) and os.access(coordinator, os.R_OK):
+        return own_database.with_certificate(coordinator)
     return installation.repository
 
 

@@ -9,6 +9,7 @@ from keystead.cli.app import run
 from keystead.core import metrics
 from keystead.core.protocols.monitoring import Report
 from keystead.host import production
+from keystead.host.data_directory import DataDirectory, Installation, repository_of
 from keystead.host.own_database import URL
 from keystead.host.terminal import Exit
 from tests.hosts import pages
@@ -50,6 +51,16 @@ def test_an_invitation_names_no_file_of_a_role() -> None:
     of_role = production.with_password(URL, Path("/var/lib/keystead/coordinator"))
     assert "sslcert=/var/lib/keystead/coordinator/" in of_role
     assert production.without_password(of_role) == URL
+
+
+def test_commands_log_in_as_the_coordinator_if_they_can(tmp_path: Path) -> None:
+    """The user of the authentication service could neither count keys nor back them up."""
+    recorded = production.with_password(URL, tmp_path / "authentication")
+    installation = Installation(account_id="0" * 12, region="us-east-1", domain="00", repository=recorded)
+    DataDirectory(tmp_path).replace_installation(installation)
+    assert repository_of(tmp_path) == recorded
+    (tmp_path / "coordinator").mkdir()
+    assert repository_of(tmp_path) == production.with_password(URL, tmp_path / "coordinator")
 
 
 def report(*further: metrics.Sample, version: str | None = "4.1.5", **standings: str) -> Report:

@@ -86,7 +86,7 @@ def take(data: Path, target: Path, *, root_slots: bool) -> tuple[Manifest, Domai
     if installation.repository is None:
         _record(data / REPOSITORY, manifest)
     else:
-        asyncio.run(_record_in(installation.repository, manifest))
+        asyncio.run(_record_in(repository_of(data), manifest))
     if record is not None:
         _record_for_continuous_backup(data, record)
     return manifest, state
