@@ -14,7 +14,16 @@ from tests.effort import effort, fresh_seed
 from tests.hosts import debian, own_database
 from tests.hosts.random_faults.report import Report
 from tests.hosts.random_faults.runner import Runner
-from tests.hosts.random_faults.schedule import plan_rounds
+from tests.hosts.random_faults.schedule import (
+    Fault,
+    Heal,
+    Inject,
+    Kind,
+    RequireService,
+    Step,
+    find_required_endpoints,
+    plan_rounds,
+)
 from tests.hosts.site import Site
 
 FAULT_COUNT = int(os.environ.get("KEYSTEAD_FAULTS") or effort(50, 50))
@@ -34,19 +43,32 @@ def open_site(release: int) -> Iterator[Site]:
         yield Site(Path(folder), image, stack, DISK_BYTES)
 
 
-@pytest.mark.parametrize("release", debian.CODENAMES, ids="debian{}".format)
-def test_no_acknowledged_change_is_lost_and_service_returns(release: int) -> None:
-    with fresh_seed() as seed, open_site(release) as site:
+def require_survival(release: int, seed: int, rounds: list[list[Step]]) -> None:
+    """Run some rounds on new hosts, and fail if anything went wrong."""
+    with open_site(release) as site:
         report = Report(REPOSITORY / "build" / "random-faults" / f"{time.strftime('%Y%m%d-%H%M%S')}-debian{release}")
         report.log_event(f"Debian {release}, program {REVISION or 'of this checkout'}, seed {seed}")
         own_database.three_hosts(site)
         runner = Runner(site, seed, report)
         try:
-            runner.run(plan_rounds(seed, FAULT_COUNT))
+            runner.run(rounds)
         finally:
             report.log_event(f"summary\n{report.format_summary()}")
             runner.save_logs()
         assert not report.failures, f"see {report.folder}\n{report.format_summary()}"
+
+
+@pytest.mark.parametrize("release", debian.CODENAMES, ids="debian{}".format)
+def test_no_acknowledged_change_is_lost_and_service_returns(release: int) -> None:
+    with fresh_seed() as seed:
+        require_survival(release, seed, plan_rounds(seed, FAULT_COUNT))
+
+
+def test_a_primary_that_accepts_no_connections_hands_over() -> None:
+    """Patroni alone leaves it in place, and few random schedules have this fault by itself."""
+    fault = Fault(Kind.ONE_WAY_CONNECTIONS, ("primary",), "inbound")
+    steps = [Inject(fault), RequireService(find_required_endpoints([fault])), Heal(fault)]
+    require_survival(min(debian.CODENAMES), 0, [steps])
 
 
 def test_a_power_cut_loses_unflushed_data_and_a_full_disk_refuses_writes() -> None:

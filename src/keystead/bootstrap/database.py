@@ -77,6 +77,7 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
             agent.run(domain.state, domain.other_agents, domain.is_upgraded),
             agent.maintain_users(GrantKeeper(repository)),
             agent.end_strangers(server),
+            agent.step_down_when_unreachable(server),
             agent.remove_expired_copies(clock, reader),
             agent.monitor.watch_servers(agent.list_hosts),
             agent.monitor.watch_disks(lambda: domain.other_agents() if domain.is_upgraded() else {}),

@@ -20,7 +20,7 @@ _ROUNDS_PER_PRIMARY_ISOLATION = 4
 _SHORT_ROUND_PROBABILITY = 0.25
 _SHORT_FAULT_SECONDS = (2, 25)
 """Around the time that a failover takes, so that some faults end in the middle of one."""
-_LONG_FAULT_SECONDS = (25, 30)
+_LONG_FAULT_SECONDS = (32, 36)
 """Longer than the leader's lease, so that a service which only fails when that expires does not pass."""
 _SECONDS_BETWEEN_STEPS = (0, 12)
 _SECONDS_AFTER_SERVICE = (3, 8)

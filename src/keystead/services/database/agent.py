@@ -23,6 +23,7 @@ from keystead.services.database.etcd import Etcd
 from keystead.services.database.event_log import EventLog
 from keystead.services.database.grants import GrantKeeper
 from keystead.services.database.health_monitor import HealthMonitor
+from keystead.services.database.unreachable_primary import UnreachablePrimaryGuard
 from keystead.transport.exchange import exchange
 
 LOOK: Final = 1.0
@@ -56,6 +57,7 @@ class Agent:
         self._is_reloaded = False
         self._clients = ClientCertificates(own, folders, disk, public, log)
         self.monitor = HealthMonitor(own, folders, network, log)
+        self._guard = UnreachablePrimaryGuard(own.name, patroni.StatusProbe(folders), self._patroni, log)
         self._problem = "it has just started"
 
     def report(self) -> Report:
@@ -101,6 +103,10 @@ class Agent:
             with suppress(RepositoryUnavailable):
                 await server.fetch(_END_STRANGERS, (signers, CLIENT_USER, revoked))
             await asyncio.sleep(LOOK)
+
+    async def step_down_when_unreachable(self, server: Queries) -> None:
+        """Have this host's primary hand over whenever no standby can connect to it, until cancelled."""
+        await self._guard.run(self.list_hosts, lambda: self.monitor.statuses, server)
 
     async def maintain_users(self, grants: GrantKeeper) -> None:
         """Keep the users of the services up to date, and have this host's roles log in as these, until cancelled."""
@@ -211,7 +217,11 @@ class Agent:
         name = f"servers-{sha256(servers).hex()[:16]}.pem"
         _renew(self._disk, name, servers)
         chosen = patroni.configuration(
-            self._own, self._folders, str(self._folders.own / name), may_found=not self._others
+            self._own,
+            self._folders,
+            str(self._folders.own / name),
+            may_found=not self._others,
+            admit_standbys=not self._guard.is_fencing,
         )
         if _renew(self._disk, files.PATRONI, msgspec.json.format(msgspec.json.encode(chosen))):  # JSON is YAML
             self._is_reloaded = False

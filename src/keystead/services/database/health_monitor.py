@@ -36,7 +36,7 @@ class HealthMonitor:
         self._network = network
         self._log = log
         self._probe = patroni.StatusProbe(folders)
-        self._statuses: Mapping[str, ServerStatus] = {}
+        self.statuses: Mapping[str, ServerStatus] = {}
         self._disks: Mapping[str, DiskStatus] = {}
         self.standings: Mapping[str, Standing] = {}
 
@@ -44,7 +44,7 @@ class HealthMonitor:
         """Return the metrics, from which ``keystead status`` also learns the state of the database."""
         for host, standing in self.standings.items():
             yield metrics.DATABASE_SERVER.sample(1, host, standing)
-        for host, status in self._statuses.items():
+        for host, status in self.statuses.items():
             version = status.patroni.version
             yield metrics.DATABASE_PATRONI_SAFE.sample(database_health.is_safe_patroni(version), host, version)
         for host, disk in self._disks.items():
@@ -62,8 +62,8 @@ class HealthMonitor:
         """Keep the standings up to date, until cancelled."""
         while True:
             hosts = list_hosts()
-            self._statuses = await self._probe.fetch_statuses(hosts)
-            self.standings = database_health.classify_servers((host.name for host in hosts), self._statuses)
+            self.statuses = await self._probe.fetch_statuses(hosts)
+            self.standings = database_health.classify_servers((host.name for host in hosts), self.statuses)
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     async def watch_disks(self, list_agents: Callable[[], Mapping[str, str]]) -> None:

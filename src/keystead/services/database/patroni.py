@@ -61,7 +61,9 @@ def find_outdated_settings(
     return patch
 
 
-def configuration(own: Introduction, folders: Folders, servers: str, *, may_found: bool) -> dict[str, Any]:
+def configuration(
+    own: Introduction, folders: Folders, servers: str, *, may_found: bool, admit_standbys: bool = True
+) -> dict[str, Any]:
     """Return the configuration of Patroni. It reads the file ``servers`` anew only if that has another name."""
     tls = {"certfile": folders.certificate, "keyfile": folders.key}
     found = {
@@ -85,7 +87,7 @@ def configuration(own: Introduction, folders: Folders, servers: str, *, may_foun
             "key": folders.key,
         },
         "watchdog": {"mode": "off"},
-        "postgresql": _postgresql(own, folders),
+        "postgresql": _postgresql(own, folders, admit_standbys=admit_standbys),
     }
     if may_found:
         statements = [part for one in _FIRST_STATEMENTS for part in ("-c", one)]
@@ -98,7 +100,7 @@ def configuration(own: Introduction, folders: Folders, servers: str, *, may_foun
     return found
 
 
-def _postgresql(own: Introduction, folders: Folders) -> dict[str, Any]:
+def _postgresql(own: Introduction, folders: Folders, *, admit_standbys: bool) -> dict[str, Any]:
     tls = {
         "sslmode": "verify-full",
         "sslrootcert": folders.servers,
@@ -130,7 +132,7 @@ def _postgresql(own: Introduction, folders: Folders) -> dict[str, Any]:
             "local replication all peer map=servers",
             f"hostssl keystead {','.join(clients)} all cert",
             f"hostssl all {SUPERUSER},{_REPLICATOR} all cert map=servers",
-            f"hostssl replication {_REPLICATOR} all cert map=servers",
+            *([f"hostssl replication {_REPLICATOR} all cert map=servers"] if admit_standbys else []),
         ],
         "pg_ident": [f"servers {SERVER_USER} {user}" for user in (SUPERUSER, _REPLICATOR, READER)],
         "parameters": {
@@ -190,6 +192,10 @@ class Patroni:
     async def switch_over(self, successor: str) -> None:
         """Have this host's primary hand over to the synchronous standby."""
         await self._local.send("POST", "/switchover", {"leader": self._name, "candidate": successor})
+
+    async def fail_over(self, successor: str) -> None:
+        """Have the primary hand over to any standby. Patroni does not check that this one has every change."""
+        await self._local.send("POST", "/failover", {"candidate": successor})
 
     async def update_settings(self, *, require_standby: bool | None) -> dict[str, Any]:
         """Bring the shared settings up to date, and return those that were changed.
