@@ -192,8 +192,13 @@ _BEGIN: Final = """
 BEGIN; INSERT INTO writers (name, number) VALUES ('\\x{0}', {1})
 ON CONFLICT (name) DO UPDATE SET number = excluded.number
 """
-_COMMITTED: Final = "SELECT number FROM writers WHERE name = $1 FOR UPDATE"
-"""Waits for a transaction of the same writer whose connection broke, if the server still works on it."""
+_COMMITTED: Final = """
+INSERT INTO writers (name, number) VALUES ($1, 0) ON CONFLICT (name) DO UPDATE SET number = writers.number
+RETURNING number
+"""
+"""Waits for a transaction of the same writer whose connection broke, if the server still works on it.
+
+SELECT FOR UPDATE would not wait for the writer's first transaction, whose row it cannot see yet."""
 
 
 class _Writer:

@@ -180,6 +180,51 @@ def test_a_commit_without_an_answer_counts_once(
     asyncio.run(script())
 
 
+DELAY_COMMITS = """
+CREATE FUNCTION wait_for_lock() RETURNS trigger LANGUAGE plpgsql
+AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END';
+CREATE CONSTRAINT TRIGGER delay AFTER INSERT ON domain_keys INITIALLY DEFERRED
+FOR EACH ROW EXECUTE FUNCTION wait_for_lock();
+SELECT pg_advisory_lock(1);
+"""
+
+
+@pytest.mark.slow
+def test_the_first_commit_of_a_writer_counts_once_if_it_outlasts_its_connection(
+    url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A commit waits like this for a standby after a failover. Until it ends, the writer's new row is invisible."""
+    execute, attempts = asyncpg.Connection.execute, []
+
+    async def work(transaction: Transaction) -> int:
+        attempts.append(1)
+        await transaction.execute(f"{ADD} ON CONFLICT DO NOTHING", (OLD,))
+        return len(attempts)
+
+    async def script() -> None:
+        async def break_first_commit(
+            connection: asyncpg.Connection, query: str, *arguments: Any, **options: Any
+        ) -> Any:
+            executing = asyncio.create_task(execute(connection, query, *arguments, **options))
+            if query == "COMMIT" and len(attempts) == 1:
+                await until_waiting(other)
+                connection.terminate()
+            return await executing
+
+        async with two(url) as (one, other):
+            blocker = await postgresql.connected(url)
+            await blocker.execute(DELAY_COMMITS)
+            monkeypatch.setattr(postgresql, "PATIENCE", 60)  # the test's host may be busy
+            monkeypatch.setattr(asyncpg.Connection, "execute", break_first_commit)
+            writing = asyncio.create_task(one.write(work))
+            while not writing.done() and (await other.fetch(WAITING))[0][0] < 2:  # noqa: ASYNC110 - another process
+                await asyncio.sleep(0)
+            await blocker.close()
+            assert await writing == len(attempts) == 1
+
+    asyncio.run(script())
+
+
 @pytest.mark.slow
 def test_a_restart_of_the_server_is_not_noticed() -> None:
     """Requests wait for it. Without the server, they fail in the end and work again later."""
