@@ -24,7 +24,6 @@ from keystead.core.domain.state import DomainState, Permission
 from keystead.core.identities.operations.table import OPERATIONS as IDENTITY_OPERATIONS
 from keystead.core.identities.sealing_keys import TrailEnd
 from keystead.core.operations.table import OPERATIONS
-from keystead.core.protocols.proof import SESSION_ORIGIN
 from keystead.core.request_ids import format_request_id
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UnreachableError, UsageError
 from keystead.host import data_directory, role_configuration, roles, system, terminal
@@ -363,10 +362,7 @@ def _line(entry: AuditEntry) -> str:
     standing, use = entry.standing, entry.use
     keys = ",".join(entry.keys) or "-"
     request = format_request_id(use.id).decode()
-    # The subject comes last, because it may contain spaces.
-    names = {"source-identity": "aws:sourceidentity", "origin": SESSION_ORIGIN}
-    people = [f"{label}={standing.context[name]}" for label, name in names.items() if name in standing.context]
-    return " ".join((date(entry.time), standing.action, standing.principal, keys, use.code or "ok", request, *people))
+    return " ".join((date(entry.time), standing.action, standing.principal, keys, use.code or "ok", request))
 
 
 def _states(source: DomainSource) -> list[DomainState]:
