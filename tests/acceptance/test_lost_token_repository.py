@@ -4,9 +4,10 @@ import shutil
 import sqlite3
 import subprocess
 import sys
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
+import psutil
 import pytest
 from botocore.exceptions import ClientError
 
@@ -16,8 +17,9 @@ from keystead.host.roles import PERSON, operator_key_file
 from keystead.host.terminal import Exit
 from tests.acceptance.domain_operator import DomainOperator
 from tests.acceptance.downtime import role_process
+from tests.acceptance.probes import wait_until
 from tests.acceptance.role_processes import running_roles
-from tests.acceptance.service import Service, keystead, lose_repository, only_sqlite, running, store
+from tests.acceptance.service import Service, keystead, lose_repository, only_sqlite, running, store, stored
 from tests.acceptance.test_backup import opened, sealed
 
 pytestmark = pytest.mark.slow
@@ -31,9 +33,10 @@ def delete_tokens_after(service: Service, version: int) -> None:
         for table in ("domain_promises", "domain_installations", "domain_abandonments", "domain_releases")
     ]
     statements = (*about_tokens, "DELETE FROM domain_tokens WHERE version > ?")
-    store(service.data, *((statement, (version,)) for statement in statements))
     coordinator = service.role("coordinator")
-    coordinator.kill()
+    store(service.data, *((statement, (version,)) for statement in statements))
+    with suppress(psutil.NoSuchProcess):  # it has noticed the loss, and ended by itself
+        coordinator.kill()
     role_process(service, "coordinator", other_than=coordinator.pid)
 
 
@@ -65,6 +68,9 @@ def test_changes_work_after_the_token_repository_was_lost(tmp_path: Path) -> Non
     lose_repository(data)
     with running(data) as service:
         assert service.client().list_keys()["Keys"] == []
+        wait_until(lambda: stored(data, "SELECT 1 FROM lost_changes"))
+        assert keystead("repository", "recover", "--data", str(data)).returncode == 0
+        assert opened(service, ciphertext) == b"before the loss"
         _, ciphertext = sealed(service)
         assert opened(service, ciphertext) == b"before the loss"
 
@@ -88,6 +94,7 @@ def test_a_database_from_before_a_rotation_says_which_domain_key_it_needs(tmp_pa
         for file in roles.data.glob(f"{REPOSITORY}*"):
             file.unlink()
         shutil.copy(tmp_path / "copy", database)
+        shutil.rmtree(roles.data / "coordinator" / "journal")  # or the rewrapped keys could simply be recovered
         for role in ("coordinator", "cryptography"):
             roles.start(role)
         roles.wait_until_served()

@@ -61,7 +61,7 @@ def test_keys_live_in_the_database_and_a_backup_restores_them_anywhere(
     async def stored() -> tuple[int, bool]:
         async with opened(url) as database:
             ((backups,),) = await database.fetch("SELECT count(*) FROM backups")
-            ((generation,),) = await database.fetch("SELECT generation FROM registers")
+            ((generation,),) = await database.fetch("SELECT generation FROM registers WHERE name = 'credentials'")
             return backups, generation > 1
 
     assert asyncio.run(stored()) == (1, True)

@@ -123,7 +123,7 @@ def test_hosts_with_a_storage_service_serve_the_same_objects(
     first.start()
     client = first.client(report, "s3")
     patiently(lambda: client.create_bucket(Bucket="on-two-hosts"))
-    client.put_object(Bucket="on-two-hosts", Key="kept", Body=b"content")
+    patiently(lambda: client.put_object(Bucket="on-two-hosts", Key="kept", Body=b"content"))  # it needs the modules too
     invitation = str(first.root / "invitation.json")
     reported("host", "invite", invitation, "--root", str(first.root), "--address", first.address)
     joined = second.make("join", invitation, "--name", "host-b", "--address", second.address, *store)

@@ -57,7 +57,9 @@ def served(
     released: ReleasedInstallation, data: Path | None = None, environment: Mapping[str, str] | None = None
 ) -> Iterator[Service]:
     """Run a service on the installation's data, or on that which was made of it."""
-    with running(data or released.data, *released.then["options"], environment=environment) as service:
+    options = released.then["options"]
+    free_port = ("--storage-port", "0") if "--storage" in options else ()  # tests run side by side
+    with running(data or released.data, *options, *free_port, environment=environment) as service:
         yield service
 
 

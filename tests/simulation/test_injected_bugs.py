@@ -34,7 +34,7 @@ def forgetful_repository(patch: pytest.MonkeyPatch) -> None:
     """The repository acknowledges every fourth change without storing it."""
     apply, count = SlowRepository.apply, [0]
 
-    async def forgets(self: SlowRepository, change: Change) -> None:
+    async def forgets(self: SlowRepository, change: Change, **_: bool) -> None:
         count[0] += 1
         if count[0] % 4:
             await apply(self, change)

@@ -5,6 +5,7 @@ replay and shorten a history although ids differ and races end differently.
 """
 
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from random import Random
 
 from hypothesis import HealthCheck, Phase, seed, settings
@@ -28,6 +29,7 @@ _OPTIONAL_STEPS = (
 """Kinds of steps with their weights. A history has only some groups, so that it goes deep into their features."""
 _RACING_STEPS = ("put", "put", "copy", "copy", "delete", "tag", "rewrap", "read")
 _INTERRUPTED_STEPS = ("put", "copy", "delete", "delete_version", "tag", "rewrap")
+_QUICK_SEED = 1
 _MAX_DELAY_SECONDS = 0.015
 _DICE = st.integers(0, 2**32).map(Random)
 
@@ -109,6 +111,7 @@ def run_histories(
         report_multiple_bugs=False,
         suppress_health_check=list(HealthCheck),
     )
-    with fresh_seed() as number:
+    # Only a soak uses new seeds: these can find differences of the store that no change of ours has caused.
+    with fresh_seed() if TIMES else nullcontext(_QUICK_SEED) as number:
         machine = seed(number)(lambda: BucketMachine(target, has_races=has_races, restarts=restarts))
         run_state_machine_as_test(machine, settings=options)

@@ -28,7 +28,7 @@ def configured(folder: Path, domain: str) -> Path:
     (folder / "domain").mkdir()
     configuration = CoordinatorConfiguration(
         listen=f"unix:{folder}/c.sock",
-        operator_key="none",
+        operator_key=str(folder / "none"),
         domain_directory=str(folder / "domain"),
         domain=domain,
         modules=[],

@@ -1,0 +1,57 @@
+"""What a coordinator concludes from the versions of the domain in the database."""
+
+import asyncio
+from types import SimpleNamespace
+
+from keystead.core.domain.change_request import RemoveOperator
+from keystead.core.domain.installation import ChainPosition, InstallationStage
+from keystead.persistence import engine
+from keystead.persistence.domain_directory import DomainDirectory
+from keystead.persistence.domain_tokens import RECORD
+from keystead.services.coordinator import domain_rollback
+from tests.simulators.modules import ModuleDomain
+from tests.unit.persistence.test_domain_directory import disk_of
+
+
+def run_on_database(folder, script):
+    async def main():
+        await engine.upgrade(str(folder / "repository.sqlite"))
+        async with engine.opened(str(folder / "repository.sqlite")) as database:
+            await script(database)
+
+    asyncio.run(main())
+
+
+async def store_installed(database, version, token):
+    values = (token[-32:], version, bytes([version]), token, b"", 1, 0, InstallationStage.INSTALLED)
+    await database.write(lambda transaction: transaction.execute(RECORD, values))
+
+
+def test_a_removed_host_learns_of_its_removal_from_the_database(tmp_path):
+    domain = ModuleDomain().with_key()
+    operator = domain.operators["voucher"].id
+    documents = DomainDirectory(disk_of(domain), domain.state.domain_id)
+
+    async def script(database):
+        assert await domain_rollback.is_listed(operator, documents, database)
+        domain.change(RemoveOperator(operator))
+        await store_installed(database, domain.state.version, domain.tokens[-1])
+        assert not await domain_rollback.is_listed(operator, documents, database)
+
+    run_on_database(tmp_path, script)
+
+
+def test_the_leader_notices_a_version_that_the_database_has_lost(tmp_path, monkeypatch):
+    monkeypatch.setattr(domain_rollback, "POLL_INTERVAL_SECONDS", 0)
+    ledger = SimpleNamespace(installed=(None, ChainPosition(1, bytes(32))))
+
+    async def script(database):
+        await store_installed(database, 1, b"token")
+        waiting = asyncio.create_task(domain_rollback.wait_for_lost_versions(ledger, database))
+        for _ in range(10):
+            await asyncio.sleep(0)
+        assert not waiting.done()
+        await database.write(lambda transaction: transaction.execute("DELETE FROM domain_tokens"))
+        await waiting
+
+    run_on_database(tmp_path, script)
