@@ -128,7 +128,9 @@ class Runner:
         def list_complaints() -> list[str]:
             status = _read_status(host)
             complaints = [problem["what"] for problem in status["problems"]]
-            complaints += [warning for warning in status["warnings"] if warning not in known_warnings]
+            new_warnings = [warning for warning in status["warnings"] if warning not in known_warnings]
+            # A former primary sets its data aside after an ordinary failover, and status says so.
+            complaints += [warning for warning in new_warnings if "/former-data" not in warning]
             return complaints + ([] if status["healthy"] else ["keys cannot be used"])
 
         if not _poll(lambda: not list_complaints(), SERVICE_TIMEOUT_SECONDS):
