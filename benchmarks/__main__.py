@@ -20,6 +20,7 @@ NAMES: Final = (
     "startup",
     "rotation",
     "database",
+    "release",
     "devices",
     "storage",
     "roles",
