@@ -371,10 +371,9 @@ async def _identity_warnings(endpoint: Endpoint, data: Path) -> list[str]:
     parts = await working_parts(endpoint.host or url.hostname or "", url.port or 0, tls=url.scheme == "https")
     if not parts.get(LISTED, True):
         return [f"the domain does not list the identity service: {list_identity(data)}"]
-    if not parts or not all(parts.values()):
-        return ["the identity service does not work: read its log"]
+    failures = [] if parts and all(parts.values()) else ["the identity service does not work: read its log"]
     reports = await read_reports(UnixNetwork(), {roles.IDENTITY: _monitoring_address(roles.IDENTITY)})
-    return find_identity_name_warnings(reports[roles.IDENTITY], endpoint.isolation)
+    return [*failures, *find_identity_name_warnings(reports[roles.IDENTITY], endpoint.isolation)]
 
 
 def find_identity_name_warnings(identity: Report | None, isolation: str) -> list[str]:
