@@ -122,7 +122,7 @@ def accept_loss(data: Path, *, yes: bool, as_json: bool) -> int:
 
 
 async def _read_report(database: Database, *, as_json: bool) -> LossReport:
-    """Return what is missing, and print it unless the output is JSON."""
+    """Return the loss report, and print it unless the output is JSON."""
     losses = await lost_changes.summarize_losses(database)
     keys = tuple(sorted(await lost_changes.count_changes_by_key(database)))
     if not as_json:
