@@ -16,7 +16,8 @@ from typing import Final
 from msgspec.structs import asdict
 
 from keystead.bootstrap.archived import offered
-from keystead.bootstrap.configured import PartnerDomains, follow_partners, sockets_like, trusted_key
+from keystead.bootstrap.runtime.socket_discovery import sockets_like
+from keystead.bootstrap.runtime.trust_anchors import PartnerDomains, trusted_key, watch_partner_domains
 from keystead.bootstrap.serving import run, until_stopped
 from keystead.bootstrap.watched import watched
 from keystead.core.operations.recipients import Attestation, NoTrustedRoots
@@ -140,7 +141,7 @@ async def _listen(
     ):
         # Logged after the signal handlers are installed: a reader of the log may stop the module at once.
         asyncio.get_running_loop().call_soon(started)
-        following = asyncio.create_task(follow_partners(partners, _log_problems(event_log)))
+        following = asyncio.create_task(watch_partner_domains(partners, _log_problems(event_log)))
         signing = asyncio.create_task(_sign(module))
         trying = asyncio.create_task(_try_device(module))
         await until_stopped()

@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from keystead.bootstrap.configured import tcp_address, trusted_key
+from keystead.bootstrap.configured import tcp_address
+from keystead.bootstrap.runtime.trust_anchors import trusted_key
 from keystead.errors import OperatorError
 from keystead.host.configuration import load
 from keystead.host.role_configuration import Backing

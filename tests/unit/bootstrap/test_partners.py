@@ -5,7 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from keystead.bootstrap.configured import LOOK_AT_PARTNERS, PartnerDomains, follow_partners
+from keystead.bootstrap.runtime.trust_anchors import (
+    PARTNER_POLL_INTERVAL_SECONDS,
+    PartnerDomains,
+    watch_partner_domains,
+)
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.errors import OperatorError
 from keystead.host.configuration import dump
@@ -70,10 +74,10 @@ def test_a_module_without_partners_goes_on_and_what_is_wrong_is_told_once(tmp_pa
         told.set()
 
     async def story() -> None:
-        following = asyncio.create_task(follow_partners(PartnerDomains(tmp_path / "none.toml"), complain))
-        wrong = asyncio.create_task(follow_partners(PartnerDomains(written(tmp_path, "no id")), complain))
+        following = asyncio.create_task(watch_partner_domains(PartnerDomains(tmp_path / "none.toml"), complain))
+        wrong = asyncio.create_task(watch_partner_domains(PartnerDomains(written(tmp_path, "no id")), complain))
         await told.wait()
-        await asyncio.sleep(2 * LOOK_AT_PARTNERS)
+        await asyncio.sleep(2 * PARTNER_POLL_INTERVAL_SECONDS)
         following.cancel()
         wrong.cancel()
 

@@ -14,8 +14,9 @@ from keystead.admin.domain.signing import load_key, signed_with_file
 from keystead.admin.policy import _grants
 from keystead.admin.principal import read_policy
 from keystead.admin.recovery.commands import choose_passphrase, read_passphrases
-from keystead.bootstrap.configured import operator_identity, trusted_key
+from keystead.bootstrap.configured import operator_identity
 from keystead.bootstrap.key_stores import _text as certificates
+from keystead.bootstrap.runtime.trust_anchors import trusted_key
 from keystead.bootstrap.security_module import _pinned
 from keystead.core.domain.change_request import NAMESPACE
 from keystead.core.policy.document import PolicyKind

@@ -15,20 +15,13 @@ from keystead.core.domain.installation import InstallationStage
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.domain_key_rotation.rotation import Rotation, obstacles
 from keystead.core.keys.description import seconds
-from keystead.core.keys.record import OpenedKey
-from keystead.core.operations.context import OperationContext, OperationResult
 from keystead.core.protocols.aws_json import extension
-from keystead.core.protocols.aws_json.model import Shape
 from keystead.errors import FormatError
 from keystead.identifiers import DomainKeyId, ModuleId
 
 MOST_VERSIONS: Final = 10
 _STUCK: Final = 60_000
 """Milliseconds without a rewrapped key after which a rotation does not merely wait for its limit."""
-
-
-class DescriptionPermitted(Shape, frozen=True, kw_only=True):
-    """What the front end gets in place of the answer."""
 
 
 class StoredVersion(msgspec.Struct, frozen=True, kw_only=True):
@@ -68,13 +61,6 @@ class DomainProgress(Protocol):
 
     async def last_backup(self) -> tuple[int, frozenset[DomainKeyId] | None] | None:
         """Return when the last backup was taken, and the domain keys that it needs if they are known."""
-
-
-def permit_description(
-    _context: OperationContext, _request: extension.DescribeDomainRequest, _keys: tuple[OpenedKey, ...]
-) -> OperationResult:
-    """Let the front end describe the domain. It needs no signed permit, because it asks nobody else."""
-    return OperationResult(DescriptionPermitted())
 
 
 def hosts_of(state: DomainState, others: Mapping[str, HostAnswer | None]) -> list[extension.HostOfDomain]:

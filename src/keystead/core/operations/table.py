@@ -7,9 +7,9 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from keystead.core.keys import states
-from keystead.core.operations import conditions, domain_description, key_stores, listing, placement, quotas, searching
+from keystead.core.operations import conditions, key_stores, listing, placement, quotas, searching
 from keystead.core.operations import required_permissions as authorization
-from keystead.core.operations.access import aliases, events, grants, permissions, policies, tags
+from keystead.core.operations.access import aliases, domain, events, grants, permissions, policies, tags
 from keystead.core.operations.conditions import ConditionsOf
 from keystead.core.operations.context import OperationResult
 from keystead.core.operations.lifecycle import (
@@ -361,7 +361,7 @@ _ROWS: Final = (
         name=extension.DESCRIBE_DOMAIN,
         lookup=_no_key,
         permissions=authorization.of_describe_domain,
-        handler=domain_description.permit_description,
+        handler=domain.permit_description,
         effect="reading",
         states=None,
         rate=2.0,

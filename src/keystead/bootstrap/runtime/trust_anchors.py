@@ -1,0 +1,89 @@
+"""Loads the public keys and the domains that a service's configuration tells it to trust.
+
+The security module loads this file. Code that only the module's clients need belongs elsewhere.
+"""
+
+import asyncio
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Final
+
+from keystead.bootstrap.runtime.polling import poll_and_report
+from keystead.core.domain.state import DomainState
+from keystead.core.text import decode_text
+from keystead.errors import FormatError, OperatorError, Refusal
+from keystead.host import role_configuration, system
+from keystead.host.configuration import load
+from keystead.identifiers import DomainId, Region
+from keystead.persistence.domain_directory import DomainDirectory
+from keystead.primitives.openssh import OperatorPublic
+
+PARTNER_POLL_INTERVAL_SECONDS: Final = 0.25
+_NEXT_STEP: Final = "correct the configuration, or copy the domain directory of the installation here"
+
+
+def trusted_key(file: Path, field: str) -> OperatorPublic:
+    """Load the public key file that the configuration field ``field`` names; raises OperatorError."""
+    try:
+        return OperatorPublic.from_line(decode_text(file.read_bytes()))
+    except (OSError, ValueError, FormatError):
+        raise OperatorError(
+            f"{file} is not the OpenSSH public key of a service", f"name its .pub file in {field}"
+        ) from None
+
+
+def pinned_domain(directory: str, domain: str) -> DomainDirectory:
+    """Load the domain with this hexadecimal id, and verify its chain of tokens; raises OperatorError."""
+    try:
+        return DomainDirectory(system.HostDisk(Path(directory)), DomainId(bytes.fromhex(domain)))
+    except ValueError:
+        raise OperatorError(f"{domain!r} is not a domain id", _NEXT_STEP) from None
+    except OSError as error:
+        raise OperatorError(f"cannot read the domain directory {directory}: {error.strerror}", _NEXT_STEP) from None
+    except Refusal as error:
+        raise OperatorError(f"{directory} does not prove the domain: {error}", _NEXT_STEP) from None
+
+
+class PartnerDomains:
+    """The newest known states of other regions' domains. ``refresh`` may run in another thread."""
+
+    def __init__(self, file: Path) -> None:
+        """Use the configuration file that pins the partner domains."""
+        self._file = file
+        self._domains: dict[tuple[str, str], DomainDirectory] = {}
+        self._states: Mapping[Region, DomainState] | None = None
+
+    def state(self, region: Region) -> DomainState | None:
+        """Return the state of a region's domain; None if the file pins none, or has not been read yet."""
+        return None if self._states is None else self._states.get(region)
+
+    def excludes(self, region: Region) -> bool:
+        """Return whether the file has been read and pins no domain for the region."""
+        return self._states is not None and region not in self._states
+
+    def refresh(self) -> None:
+        """Reload the file and the domains; raises OperatorError for the file, Refusal or OSError for a domain."""
+        if not self._file.is_file():
+            return
+        partners = load(self._file, role_configuration.PartnersConfiguration).partners
+        states = {}
+        for partner in partners:
+            location = (partner.domain_directory, partner.domain)
+            if location not in self._domains:
+                self._domains[location] = pinned_domain(*location)
+            self._domains[location].refresh()
+            states[Region(partner.region)] = self._domains[location].state
+        self._states = states
+
+
+async def watch_partner_domains(partners: PartnerDomains, report: Callable[[str], object]) -> None:
+    """Keep the states of other regions' domains up to date until cancelled; report each new problem once."""
+
+    async def reload() -> str:
+        try:
+            await asyncio.to_thread(partners.refresh)
+        except (OperatorError, Refusal, OSError) as error:
+            return f"{type(error).__name__}: {error}"
+        return ""
+
+    await poll_and_report(PARTNER_POLL_INTERVAL_SECONDS, reload, report)

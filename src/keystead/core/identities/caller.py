@@ -1,0 +1,30 @@
+"""Turns the claims of a proof into the principal and the policies that authorization works with.
+
+This is the only file of the package that the security module loads, so it must not import the identity store.
+"""
+
+from keystead.core.policy.document import PolicyKind
+from keystead.core.policy.principals import Principal, principal
+from keystead.core.protocols.proof import AttachedClaims
+
+
+def caller_of(arn: str, attached: AttachedClaims | None) -> Principal:
+    """Return the calling principal with all of its names; raises FormatError for an ARN that cannot make requests."""
+    if attached is None:
+        return principal(arn)
+    return principal(arn, role=attached.role or None, unique_id=attached.unique_id, bounded=bool(attached.boundary))
+
+
+def attached_policies(
+    attached: AttachedClaims | None, account_policies: tuple[str, ...]
+) -> tuple[tuple[PolicyKind, str], ...]:
+    """Return the policies attached to the caller and to its account, each with its kind."""
+    account_wide = tuple([(PolicyKind.ACCOUNT, text) for text in account_policies])
+    if attached is None:
+        return account_wide
+    return (
+        *account_wide,
+        *((PolicyKind.IDENTITY, text) for text in attached.policies),
+        *((PolicyKind.BOUNDARY, text) for text in (attached.boundary,) if text),
+        *((PolicyKind.SESSION, text) for text in attached.session_policies),
+    )

@@ -1,0 +1,20 @@
+"""Keystead.DescribeDomain in the security module (``spec/domain-description.md``).
+
+The module only authorizes the request. The front end then collects the data and builds the response.
+"""
+
+from keystead.core.keys.record import OpenedKey
+from keystead.core.operations.context import OperationContext, OperationResult
+from keystead.core.protocols.aws_json.extension import DescribeDomainRequest
+from keystead.core.protocols.aws_json.model import Shape
+
+
+class DescriptionPermitted(Shape, frozen=True, kw_only=True):
+    """The empty result that tells the front end that it may describe the domain."""
+
+
+def permit_description(
+    _context: OperationContext, _request: DescribeDomainRequest, _keys: tuple[OpenedKey, ...]
+) -> OperationResult:
+    """Let the front end describe the domain. No signed permit is needed, because it queries no other service."""
+    return OperationResult(DescriptionPermitted())
