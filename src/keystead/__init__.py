@@ -1,3 +1,3 @@
-"""Keystead: a key management service that an organisation runs itself and that speaks the AWS KMS protocol."""
+"""Keystead: a self-hosted key management service that implements the AWS KMS protocol."""
 
 __version__ = "0.4.0.dev0"

@@ -1,7 +1,7 @@
-"""The program ``keystead``.
+"""Entry point of the ``keystead`` program.
 
-Each process imports only what it needs, because imports are trusted code and delay the start. The processes of the
-service therefore bypass the command line and load their own recipe.
+Each process imports only what it needs, because every import is trusted code and slows startup. Services therefore
+bypass the command-line parser and load only their own entry point from ``keystead.bootstrap``.
 """
 
 import gc
@@ -16,26 +16,26 @@ def main() -> int:
     """Run the command line and return its exit status."""
     match sys.argv[1:]:
         case ["serve", role, "--config", config, *supervisor] if role in tuple(RoleName) and len(supervisor) <= 1:
-            gc.disable()  # until the role runs: loading modules leaves no garbage behind
+            gc.disable()  # until the service is running: importing modules creates no garbage
             from keystead.bootstrap.serving import serve_role  # noqa: PLC0415
 
             return serve_role(role, Path(config), *map(int, supervisor))
         case ["supervise", plan, watchdog, *again]:
-            gc.disable()  # likewise
+            gc.disable()  # as above
             from keystead.bootstrap.supervisor.recipe import supervise  # noqa: PLC0415
 
             return supervise(plan, int(watchdog), again=bool(again))
         case ["health", "--config", config, *option] if option in ([], ["--live"], ["--newest-domain"]):
-            # Service managers run it every few seconds, and the command line takes longer to load than to answer.
+            # Service managers run this every few seconds, and loading the full CLI takes longer than the check itself.
             from keystead.admin.health import show_health  # noqa: PLC0415
             from keystead.errors import OperatorError  # noqa: PLC0415
 
-            with suppress(OperatorError):  # the command line tells it
+            with suppress(OperatorError):  # the full CLI below repeats the check and prints the error
                 return show_health(
                     Path(config), live="--live" in option, newest_domain="--newest-domain" in option, as_json=False
                 )
         case ["up", *options] if not {"-h", "--help"} & {*options}:
-            # Printed first: on a busy host, loading the command line takes seconds.
+            # Printed first: on a busy host, loading the full CLI takes seconds.
             from keystead.host.terminal import open_standard_files, try_print_message  # noqa: PLC0415
 
             open_standard_files()

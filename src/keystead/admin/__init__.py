@@ -1,1 +1,1 @@
-"""The work behind the operators' commands, one file or folder for each group; ``keystead.cli`` calls it."""
+"""The implementation of the administrative commands that ``keystead.cli`` declares, with one package per topic."""

@@ -31,41 +31,41 @@ from keystead.identifiers import is_key_id, parse_arn
 from keystead.services.archiver.archives import Archive
 
 _OF_SERVICE: Final = ("fetch-keys", "follow-domain", "merge-register")
-"""What the authentication service does with the register by itself."""
+"""Operations that the authentication service performs on the identity store on its own initiative."""
 _SUFFIX: Final = ".log"
 _BEGINNING: Final = 64 * 1024
-"""Bytes of a part that are searched for its first use."""
+"""How much of an audit file is read to find its first record."""
 _TORN: Final = "what follows was changed, or the module died while it wrote it and has done nothing since"
 
 
 Read: TypeAlias = Callable[[int], bytes]
-"""Returns up to so many bytes of a part, or all of it for -1."""
+"""Returns up to the given number of bytes from the start of an audit file, or the whole file for -1."""
 Parts: TypeAlias = Mapping[int, Read]
 
 
 class StoredTrail:
-    """One audit trail, read part by part to save memory."""
+    """One audit trail, read one file at a time to limit memory use."""
 
     def __init__(
         self, name: str, directory: Path | None, sought: Collection[bytes] = (), archived: Parts = MappingProxyType({})
     ) -> None:
-        """Take the trail's name, its directory if it has one, the digests to look for, and archived parts."""
+        """Create a reader for the files in ``directory`` and ``archived`` that looks for the ``wanted_digests``."""
         self.name = name
         self.reader = TrailReader(sought)
         self.first = 0
-        """Number of the first part that was read."""
+        """Number of the first audit file that was read."""
         self.count = 0
-        """Number of uses that were read."""
+        """Number of audit records that were read."""
         self.trouble = ""
-        """Why the trail is broken or somebody else's; empty if it is neither."""
+        """Why the trail is corrupt or has the wrong signer; empty if it is valid."""
         self.directory = directory
         self._archived = archived
 
     def entries(self, since: int = 0) -> Iterator[AuditEntry]:
-        """Return the uses; parts that end before ``since``, in milliseconds, are skipped.
+        """Yield the audit records, skipping files that end before ``since`` (milliseconds since the Unix epoch).
 
-        A broken trail ends at the break and has a ``trouble`` afterwards. Raises NotFoundError for files that cannot be
-        read, and UnreachableError for an archive.
+        If the trail is corrupt, iteration stops there and ``problem`` is set. Raises NotFoundError if a file cannot be
+        read, and UnreachableError if the archive cannot be reached.
         """
         try:
             parts = self._parts(since)
@@ -85,7 +85,7 @@ class StoredTrail:
             self._broken(_TORN if self.reader.is_torn else "what follows was changed")
 
     def require_signer(self, authors: Collection[Author]) -> None:
-        """Set ``trouble`` unless one of these signed the trail."""
+        """Set ``problem`` unless one of ``authors`` signed the trail."""
         if self.reader.module is not None and self.reader.module not in authors:
             self.trouble = "signed by another process than the domain lists"
 
@@ -93,7 +93,7 @@ class StoredTrail:
         self.trouble = f"broken in part {self.reader.part or self.first} after use {self.reader.uses}: {reason}"
 
     def _parts(self, since: int) -> list[tuple[int, Read]]:
-        """Return the parts to read. Archived ones are preferred, so that they are verified too."""
+        """Return the audit files to read. Archived copies take precedence, so that they are verified too."""
         parts = sorted({**_parts_in(self.directory), **self._archived}.items())
         begun = bisect_left(parts, 1, key=lambda part: not _begins_before(since, part[1]))
         return parts[max(begun - 1, 0) :]
@@ -110,7 +110,7 @@ class StoredTrail:
 
 
 def _parts_in(directory: Path | None) -> dict[int, Read]:
-    """Return the parts in a directory, which may not exist."""
+    """Return the audit files in a directory by number; none if the directory does not exist."""
     if directory is None or not directory.exists():
         return {}
     files = (path for path in directory.iterdir() if path.suffix == _SUFFIX and path.stem.isdecimal())
@@ -123,7 +123,7 @@ def _read_file(path: Path, size: int) -> bytes:
 
 
 def _begins_before(moment: int, read: Read) -> bool:
-    """Return whether a part starts before this moment; older parts end before it then."""
+    """Return whether an audit file starts before ``time_ms``, in which case all older files end before it."""
     if not moment:
         return False
     with suppress(Refusal):
@@ -134,9 +134,9 @@ def _begins_before(moment: int, read: Read) -> bool:
 def find_trails(
     data: Path, directories: Collection[Path], archive: str, sought: Collection[bytes] = ()
 ) -> list[StoredTrail]:
-    """Return the trails in these directories, or else in the data directory, together with their archived parts.
+    """Return the trails in ``directories``, or else in the data directory, merged with their archived files.
 
-    With an archive the data directory may be missing. Raises NotFoundError, UnreachableError.
+    If an archive is given, the data directory need not exist. Raises NotFoundError or UnreachableError.
     """
     if directories:
         found = trails_in_directories(directories)
@@ -146,7 +146,7 @@ def find_trails(
         found = trails_in_data_directory(data)
     if not archive:
         return [StoredTrail(name, directory, sought) for name, directory in found.items()]
-    from keystead.bootstrap.archiver import archive_at  # noqa: PLC0415  # who has no archive shall not wait for it
+    from keystead.bootstrap.archiver import archive_at  # noqa: PLC0415  # slow, and needed only for archives
 
     opened = archive_at(archive)
     try:
@@ -160,7 +160,7 @@ def find_trails(
 
 
 def _with_archived(found: Mapping[str, Path], archive: Archive, sought: Collection[bytes]) -> Iterator[StoredTrail]:
-    """Return each trail with what the archive has of it, then the other archived trails."""
+    """Yield each local trail together with its archived files, then the trails that exist only in the archive."""
     others = archive.trails()
     for name, directory in found.items():
         parts = _parts_in(directory)
@@ -173,7 +173,7 @@ def _with_archived(found: Mapping[str, Path], archive: Archive, sought: Collecti
 
 
 def _is_continued(archive: Archive, trail: str, parts: Parts) -> bool:
-    """Return whether these parts continue or overlap an archived trail."""
+    """Return whether these local audit files continue or overlap an archived trail."""
     first = min(parts)
     with suppress(Refusal):
         beginning = parts[first](-1)
@@ -196,13 +196,14 @@ def _has_service(data: Path) -> bool:
 
 
 def trails_in_data_directory(data: Path) -> dict[str, Path]:
-    """Return the directories of the trails of modules, former ones too, and of the authentication service.
+    """Return the trail directories of all current and former modules and of the authentication service.
 
-    By names for people. Raises NotFoundError.
+    The keys are display names. Raises NotFoundError.
     """
     if not _has_service(data):
         raise NotFoundError(
-            f"no service was started on {data}", "name its data directory with --data, or a copied trail with --trail"
+            f"no service was started on {data}",
+            "specify its data directory with --data, or a copied trail with --trail",
         )
     names = {*roles.read_roster(data), *[path.parent.name for path in data.glob(f"*/{role_configuration.AUDIT}")]}
     modules = sorted(names, key=lambda name: (len(name), name))
@@ -210,7 +211,7 @@ def trails_in_data_directory(data: Path) -> dict[str, Path]:
 
 
 def _identity_trails(data: Path) -> dict[str, Path]:
-    """Return the directories of the authentication service's trails: one for each operator key that it has had."""
+    """Return the authentication service's trail directories, one for each operator key that it has had."""
     directory = data / roles.AUTHENTICATION
     if not directory.is_dir():
         return {}
@@ -222,15 +223,15 @@ def _identity_trails(data: Path) -> dict[str, Path]:
 
 
 def trails_in_directories(directories: Collection[Path]) -> dict[str, Path]:
-    """Return these directories, with one trail in each, by their paths; raises NotFoundError."""
+    """Return the directories by path; raises NotFoundError if one contains no audit trail."""
     for path in directories:
         if not any(path.glob(f"*{_SUFFIX}")):
-            raise NotFoundError(f"there is no audit trail in {path}", "name a directory with files such as 1.log")
+            raise NotFoundError(f"there is no audit trail in {path}", "specify a directory with files such as 1.log")
     return {str(path): path for path in directories}
 
 
 class UseFilter(msgspec.Struct, frozen=True, kw_only=True):
-    """Selects uses by options as they were typed; an empty field matches all."""
+    """The unparsed command-line options that select audit records. An empty field matches every record."""
 
     key: str
     principal: str
@@ -246,22 +247,22 @@ class TrailReport(msgspec.Struct, frozen=True):
 
     trail: str
     module: str
-    """Id of the module that signed it, or of the authentication service's operator; empty if nothing could be read."""
+    """ID of the signer (a module, or the authentication service's operator); empty if nothing could be read."""
     first_part: int
     last_part: int
     uses: int
-    """Number of uses in these parts."""
+    """Number of audit records in these files."""
     last_use: int
-    """Number of the last use, counted from the first one of the trail."""
+    """Sequence number of the last record, counted from the start of the trail."""
     signed: int
-    """Number of the last use that is signed."""
+    """Sequence number of the last signed record."""
     head: str
     """Digest of the last block."""
     trouble: str
 
 
 def show_uses(data: Path, directories: tuple[Path, ...], archive: str, options: UseFilter, *, as_json: bool) -> int:
-    """Print the selected uses of all trails by time, one on each line; raises OperatorError."""
+    """Print the matching records of all trails in time order, one per line; raises OperatorError."""
     sought = parse_filter(options, system.HostClock().now())
     trails = find_trails(data, directories, archive)
     found = merge(*[trail.entries(sought.since) for trail in trails], key=lambda entry: entry.time)
@@ -274,7 +275,7 @@ def show_uses(data: Path, directories: tuple[Path, ...], archive: str, options: 
 def verify_trails(
     source: DomainSource, directories: tuple[Path, ...], archive: str, heads: tuple[str, ...], *, as_json: bool
 ) -> int:
-    """Print how far each trail goes and is signed; raises OperatorError if a trail is not complete."""
+    """Print the extent of each trail and how much of it is signed; raises OperatorError if one is incomplete."""
     digests = frozenset(map(_digest, heads))
     ends = () if directories else _ends_in_register(source.data)
     trails = find_trails(source.data, directories, archive, digests.union([end.digest for end in ends]))
@@ -294,21 +295,23 @@ def verify_trails(
     missing = digests.difference(*[trail.reader.found for trail in trails])
     if missing:
         raise OperatorError(
-            f"no trail has the head {min(missing).hex()}: a trail was cut off, or one of its parts is missing",
-            "find the part in your copies, and verify all parts together",
+            f"no trail has the head {min(missing).hex()}: a trail was truncated, or one of its files is missing",
+            "find the missing file in your archives, and verify all files together",
         )
     return terminal.Exit.DONE
 
 
 def parse_filter(options: UseFilter, now: int) -> AuditFilter:
-    """Parse the options; raises UsageError."""
+    """Convert the command-line options to a filter; raises UsageError."""
     arn = parse_arn(options.key)
     if options.key and not is_key_id(options.key) and (arn is None or not arn.resource.startswith("key/")):
-        raise UsageError(f"{options.key!r} is not a key", "give a key id or ARN, as aws kms describe-key prints them")
+        raise UsageError(
+            f"{options.key!r} is not a key ID or ARN", "use the KeyId or Arn that aws kms describe-key prints"
+        )
     if options.operation and not _is_operation(options.operation):
         raise UsageError(
             f"there is no operation {options.operation!r}",
-            "write it as in the API of AWS KMS, STS or IAM, such as Decrypt, or as in principal-put",
+            "use an AWS KMS, STS or IAM operation such as Decrypt, or a command such as principal-put",
         )
     return AuditFilter(
         key=options.key,
@@ -322,13 +325,13 @@ def parse_filter(options: UseFilter, now: int) -> AuditFilter:
 
 
 def _is_operation(name: str) -> bool:
-    """Return whether a trail can have an operation of this name; commands of the host are named after themselves."""
+    """Return whether a trail can contain this operation. ``keystead principal X`` is logged as ``principal-X``."""
     known = {*OPERATIONS, *(one for _, one in IDENTITY_OPERATIONS), *_OF_SERVICE}
     return name in known or name.startswith("principal-")
 
 
 def _moment(text: str, now: int) -> int:
-    """Parse a time (UTC by default) or a time span before now; return milliseconds since the Unix epoch."""
+    """Parse a time (UTC by default) or a duration before ``now``; return milliseconds since the Unix epoch."""
     try:
         read = datetime.fromisoformat(text)
     except ValueError:
@@ -372,23 +375,26 @@ def _states(source: DomainSource) -> list[DomainState]:
 
 
 def _ends_in_register(data: Path) -> Collection[TrailEnd]:
-    """Return how far the trails of authentication services went when the register of users was changed last."""
+    """Return where each authentication service's trail ended when the identity store was last changed."""
     if not (data / roles.AUTHENTICATION).is_dir():
         return ()
-    from keystead.admin.principal import trail_ends  # noqa: PLC0415  # most commands need no register
+    from keystead.admin.principal import trail_ends  # noqa: PLC0415  # most commands do not need the identity store
 
     return trail_ends(data)
 
 
 def _read_to_end(trail: StoredTrail, states: Sequence[DomainState]) -> None:
-    """Read a trail, and check who signed it."""
+    """Read a whole trail, and check its signer."""
     trail.count = sum(1 for _ in trail.entries())
     if states:
         trail.require_signer(_authors(states, trail.name))
 
 
 def _require_end(trails: Sequence[StoredTrail], end: TrailEnd) -> None:
-    """Set the ``trouble`` of a trail that lacks what the register knows of it. Other hosts have trails of their own."""
+    """Set ``problem`` on a trail that lacks the block recorded in the identity store.
+
+    If no trail matches, the checkpoint belongs to another host and is ignored.
+    """
     folder = trail_folder(end.operator)
     found = [
         one for one in trails if one.reader.module == end.operator or (one.directory and one.directory.name == folder)
@@ -413,7 +419,10 @@ def _report(trail: StoredTrail) -> TrailReport:
 
 
 def _authors(states: Sequence[DomainState], name: str) -> Collection[Author]:
-    """Return who may have signed the trail with this name: what ever had the name, or else whoever writes trails."""
+    """Return the IDs that may have signed the trail with this name.
+
+    These are the modules that ever had the name or, if none did, everything in the domain that writes audit trails.
+    """
     services: set[Author] = {
         one.id for state in states for one in state.operators if Permission.VOUCH in one.permissions
     }
@@ -425,7 +434,7 @@ def _authors(states: Sequence[DomainState], name: str) -> Collection[Author]:
 
 def _summary(report: TrailReport) -> Iterator[str]:
     if not report.last_part:
-        yield f"{report.trail}: nothing {'that can be read' if report.trouble else 'was written down yet'}"
+        yield f"{report.trail}: {'no readable records' if report.trouble else 'no records yet'}"
         return
     uses = _numbered("use", report.last_use - report.uses + 1, report.last_use)
     yield (
@@ -445,10 +454,10 @@ def _numbered(kind: str, first: int, last: int) -> str:
 
 
 def require_whole(trails: Sequence[StoredTrail]) -> None:
-    """Raise OperatorError if a trail is broken or somebody else's."""
+    """Raise OperatorError if a trail is corrupt or has the wrong signer."""
     troubles = [f"the audit trail of {trail.name} is {trail.trouble}" for trail in trails if trail.trouble]
     if troubles:
         raise OperatorError(
             "; ".join(troubles),
-            "what was signed before is intact; look for the rest in your copies",
+            "the signed records before that point are intact; look for the rest in your archives",
         )

@@ -1,6 +1,6 @@
-"""``keystead client-model``: describes Keystead's own operations to boto3 and the AWS CLI, which load the description.
+"""``keystead client-model``: writes a botocore service model for Keystead's extension operations.
 
-botocore reads service models in its own format from ``~/.aws/models``, and makes clients and commands of them.
+botocore loads service models from ``~/.aws/models`` and generates boto3 clients and AWS CLI commands from them.
 """
 
 from collections.abc import Mapping
@@ -35,11 +35,11 @@ _METADATA: Final = {
 
 
 class _Awaited(NamedTuple):
-    """The state that a waiter waits for."""
+    """The response values that end a botocore waiter."""
 
     operation: str
     argument: str
-    """JMESPath in the answer."""
+    """JMESPath expression that is evaluated on the response."""
     success: object
     failure: object = None
 
@@ -55,21 +55,20 @@ _OF_KMS: Final = {
     "more_results": "Truncated",
     "limit_key": "Limit",
 }
-"""How AWS KMS names what a page needs, and so do most own operations."""
+"""The pagination members of AWS KMS, which most extension operations use too."""
 _OF_CLOUDTRAIL: Final = {
     "input_token": "NextToken",
     "output_token": "NextToken",
     "limit_key": "MaxResults",
     "non_aggregate_keys": ["CompleteUntil", "CompleteSince", "ModulesAway"],
 }
-"""Clients that get all pages at once, such as the AWS CLI, show the last members as the first page has them."""
+"""Clients that merge all pages, such as the AWS CLI, take the ``non_aggregate_keys`` from the first page."""
 _DELAY: Final = 60
-"""Seconds between two requests of a waiter."""
 _ATTEMPTS: Final = 60
 
 
 def write_model(directory: Path, *, as_json: bool) -> int:
-    """Write the service model with its paginators and waiters below a directory of such models."""
+    """Write the service model, paginators and waiters under a botocore model directory."""
     path = directory / SERVICE / _VERSION / "service-2.json"
     contents = {path.name: service_model(), "paginators-1.json": paginators(), "waiters-2.json": waiters()}
     try:
@@ -85,7 +84,7 @@ def write_model(directory: Path, *, as_json: bool) -> int:
 
 
 def service_model() -> dict[str, Any]:
-    """Return the description of all own operations, in the format of botocore."""
+    """Return the botocore service model of all extension operations."""
     shapes: dict[str, Any] = {"ErrorMessage": {"type": "string"}}
     operations = {}
     for operation in KEYSTEAD_OPERATIONS.values():
@@ -104,7 +103,7 @@ def service_model() -> dict[str, Any]:
 
 
 def paginators() -> dict[str, Any]:
-    """Return how clients get all pages of the operations that have pages."""
+    """Return the botocore paginator definitions."""
     found = {}
     for operation in KEYSTEAD_OPERATIONS.values():
         if operation.paginated and operation.output is not None:
@@ -116,7 +115,7 @@ def paginators() -> dict[str, Any]:
 
 
 def waiters() -> dict[str, Any]:
-    """Return how clients wait for a state that takes the operators some time."""
+    """Return the botocore waiter definitions, for key states that depend on action by the operators."""
     return {
         "version": 2,
         "waiters": {
@@ -136,7 +135,7 @@ def waiters() -> dict[str, Any]:
 
 
 def _add_structure(shape: type[Shape], shapes: dict[str, Any]) -> str:
-    """Add a structure with all that it consists of, and return its name."""
+    """Add a structure and the shapes of its members to ``shapes``, and return its name."""
     name = shape.__name__
     if name not in shapes:
         fields = msgspec.structs.fields(shape)
@@ -150,7 +149,7 @@ def _add_structure(shape: type[Shape], shapes: dict[str, Any]) -> str:
 
 
 def _add(declared: object, name: str, shapes: dict[str, Any]) -> str:
-    """Add a shape of this type, and return its name, which is another one for structures."""
+    """Add the shape for a Python type to ``shapes``, and return its name. Structures keep their own names."""
     plain, limits = _plain(declared)
     if isinstance(plain, type) and issubclass(plain, Shape):
         return _add_structure(plain, shapes)
@@ -169,7 +168,7 @@ def _add(declared: object, name: str, shapes: dict[str, Any]) -> str:
 
 
 def _plain(declared: object) -> tuple[object, msgspec.Meta | None]:
-    """Return the type of a present member, without annotations, and its limits; None stands for a timestamp."""
+    """Strip ``Annotated`` and ``None`` from a type; return the bare type (None for a timestamp) and its limits."""
     limits = None
     while True:
         if get_origin(declared) is Annotated:

@@ -1,6 +1,6 @@
-"""Formats times, tables and commands for people, and parses the time spans that they type.
+"""Formats times, tables and command lines for display, and parses durations.
 
-Functions load rich when they print, because a command with ``--json`` would spend a sixth of its time on it.
+The rich library is imported lazily, because importing it would take a sixth of the run time of a ``--json`` command.
 """
 
 import csv
@@ -24,11 +24,11 @@ if TYPE_CHECKING:
 _UNITS: Final = {"ms": 1, "s": 1_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
 _DURATION: Final = re.compile(r"([0-9]{1,9})\s*(ms|s|min|h|d)")
 _REQUEST: Final = ("domain", "request")
-"""The command whose options precede the kind of request."""
+"""This command takes its options before its subcommand."""
 
 
 def date(milliseconds: int) -> str:
-    """Return a time in ISO 8601; any number is accepted, since files from elsewhere hold them."""
+    """Format a Unix time in ISO 8601. Never fails, because the number may come from an untrusted file."""
     try:
         return datetime.fromtimestamp(milliseconds / 1000, UTC).isoformat(timespec="seconds")
     except (ValueError, OverflowError):
@@ -36,7 +36,7 @@ def date(milliseconds: int) -> str:
 
 
 def ago(moment: int, now: int) -> str:
-    """Return the time since a moment, in the two largest units."""
+    """Format the time between two timestamps in milliseconds, using the two largest units."""
     seconds = max(0, now - moment) // 1000
     minutes, hours, days = seconds // 60, seconds // 3600, seconds // 86_400
     if days:
@@ -47,10 +47,10 @@ def ago(moment: int, now: int) -> str:
 
 
 def duration(text: str) -> int:
-    """Return the milliseconds of a time span such as ``90s``, ``12h`` or ``7d``; raises UsageError."""
+    """Parse a duration such as ``90s``, ``12h`` or ``7d`` into milliseconds; raises UsageError."""
     found = _DURATION.fullmatch(text.strip())
     if found is None:
-        raise UsageError(f"{text!r} is not a time span", "write a number with ms, s, min, h or d, such as 12h")
+        raise UsageError(f"{text!r} is not a duration", "use a number followed by ms, s, min, h or d, such as 12h")
     return int(found[1]) * _UNITS[found[2]]
 
 
@@ -65,8 +65,11 @@ def command(*words: object, data: Path = DEFAULT_DATA) -> str:
 
 
 def start_command(data: Path) -> str:
-    """Return the command that starts a service on restored data: a host's, if ``keystead init`` will find it there."""
-    from keystead.host import production  # noqa: PLC0415 - few commands name it
+    """Return the command that starts Keystead on restored data.
+
+    This is ``keystead init`` if the data is in the directory where that command looks for it, else ``keystead up``.
+    """
+    from keystead.host import production  # noqa: PLC0415 - few commands need it
 
     if data.absolute() == production.STATE / production.INCOMING:
         return f"{command('init', '--operator-key', 'FILE', '--start')}, with the other options of the former host"
@@ -74,7 +77,7 @@ def start_command(data: Path) -> str:
 
 
 def plain_console() -> "Console":
-    """Return a console that prints every text as it is, and wraps no line."""
+    """Return a console that prints strings literally and does not wrap lines."""
     from keystead.admin.rich_console import PlainConsole  # noqa: PLC0415 - see above
 
     return PlainConsole()
@@ -88,21 +91,21 @@ def table_of(*headings: str) -> "Table":
 
 
 def styled(text: str, style: str) -> "Text":
-    """Return a text for a console in a style such as ``bold`` or ``red``."""
+    """Return escaped text in a rich style such as ``bold`` or ``red``."""
     from rich.text import Text  # noqa: PLC0415 - see above
 
     return Text(printable(text), style)
 
 
 def cell(lines: Iterable[str]) -> "Text":
-    """Return several lines for one cell of a table."""
+    """Join escaped lines into one table cell."""
     from rich.text import Text  # noqa: PLC0415 - see above
 
     return Text("\n".join(map(printable, lines)))
 
 
 def csv_line(values: Iterable[str | int]) -> str:
-    """Return a line of CSV. Spreadsheets calculate nothing in it, and numbers stay numbers."""
+    """Return one CSV line. Strings are escaped against spreadsheet formula injection; numbers stay numbers."""
     line = io.StringIO()
     cells = [without_formulas(printable(value)) if isinstance(value, str) else value for value in values]
     csv.writer(line, lineterminator="").writerow(cells)

@@ -1,4 +1,4 @@
-"""Whether the modules of a link have the newest version of the domain. An update waits for that before it goes on."""
+"""Checks that a link's modules have the newest domain version. A rolling update waits for this before it continues."""
 
 from pathlib import Path
 
@@ -16,7 +16,7 @@ from keystead.transport.unix import UnixNetwork
 
 
 async def problem_of_modules(config: Path) -> str:
-    """Return why a module that the link with this configuration offers may be behind; empty if none is."""
+    """Return why a module behind this link may have an outdated domain version; empty if all are current."""
     link = load(config, LinkConfiguration)
     try:
         return await _problem(link)
@@ -25,7 +25,7 @@ async def problem_of_modules(config: Path) -> str:
 
 
 async def _problem(link: LinkConfiguration) -> str:
-    # The link of a new pod begins with the domain's first documents.
+    # In a new pod, the link starts with only the domain's initial documents.
     if link.peers and link.monitoring is not None and not await _is_connected(link.monitoring):
         return "the link reaches no other host, so it cannot know the newest version of the domain"
     newest = pinned_domain(link.domain_directory, link.domain).state.version
@@ -36,7 +36,7 @@ async def _problem(link: LinkConfiguration) -> str:
 
 
 async def _is_connected(monitoring: str) -> bool:
-    """Return whether a link exchanges documents with another one; raises PeerUnavailable."""
+    """Return whether the link is connected to at least one other host; raises PeerUnavailable."""
     report = await read_report(UnixNetwork(), monitoring)
     return any(one.value for one in report.samples if one.metric == metrics.HOST_CONNECTED.name)
 

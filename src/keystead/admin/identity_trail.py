@@ -1,4 +1,4 @@
-"""Writes down what the host's commands do with identities, in the trail of the authentication service."""
+"""Records ``keystead principal`` commands in the authentication service's audit trail."""
 
 import os
 import pwd
@@ -18,32 +18,32 @@ from keystead.services.authentication.trail import IdentityTrail
 from keystead.transport.session_keeper import OperatorIdentity
 
 _LOGIN: Final = Path("/proc/self/loginuid")
-"""Who logged in, which the kernel keeps through ``sudo`` and ``su``."""
+"""Contains the UID of the user who logged in; the kernel preserves it across ``sudo`` and ``su``."""
 _NOBODY: Final = 2**32 - 1
 
 
 def own_trail(data: Path) -> str:
-    """Return the name of the folder in which the authentication service of a data directory writes now."""
+    """Return the name of the directory in which the authentication service currently writes its audit trail."""
     return trail_folder(_identity(data).operator)
 
 
 def _identity(data: Path) -> OperatorIdentity:
-    """Return whom the service signs as; raises OperatorError without its key."""
+    """Load the authentication service's signing identity; raises OperatorError if its key is missing."""
     return operator_identity(str(data / roles.operator_key_file(roles.AUTHENTICATION)))
 
 
 @contextmanager
 def acting(data: Path, command: str) -> Iterator[tuple[IdentityTrail, Act]]:
-    """Return the trail of a data directory, and who runs this command of ``keystead principal``.
+    """Open the audit trail, and yield it with an audit event that says who is running this command.
 
-    Raises OperatorError without the key that signs the trail.
+    Raises OperatorError if the key that signs the trail is missing.
     """
     with opened_trail(data / roles.AUTHENTICATION, _identity(data).key, data / DOMAIN) as trail:
         yield trail, act_of_host(RequestIds(SystemRandomness()).make(), _user(), f"principal-{command}", trail.operator)
 
 
 def _user() -> str:
-    """Return the name of the host's user who runs the command; the number of one without a name."""
+    """Return the name of the operating system user who runs the command, or the UID if the user has no name."""
     try:
         found = int(_LOGIN.read_text())
     except (OSError, ValueError):

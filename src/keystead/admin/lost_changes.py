@@ -1,4 +1,4 @@
-"""``keystead repository losses``, ``recover`` and ``accept-loss``: what to do when the database has lost changes."""
+"""``keystead repository losses``, ``recover`` and ``accept-loss``: handle committed changes that the database lost."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -36,12 +36,12 @@ class LossReport(msgspec.Struct, frozen=True):
     last_time: int | None = None
     reported_by: tuple[str, ...] = ()
     complete: bool = True
-    """False if earlier changes are missing too, of which the reporter has no copy."""
+    """False if earlier changes are missing too, and the reporting host has no copy of them."""
     keys: tuple[str, ...] = ()
 
 
 def describe_losses(losses: LossSummary) -> str:
-    """Return a sentence that says what is missing."""
+    """Return a sentence that describes the missing changes."""
     text = (
         f"the database has gone back in time: it lacks {losses.changes} "
         f"change{'s' if losses.changes > 1 else ''} of keys from {date(losses.first_time)} to "
@@ -74,24 +74,24 @@ def show_losses(data: Path, *, as_json: bool) -> int:
 
 
 def recover(data: Path, copy: Path | None, *, as_json: bool) -> int:
-    """Put missing changes back, also those in a journal ``copy``; raises OperatorError if some stay missing."""
+    """Restore the missing changes, including those in the journal ``copy``; raises OperatorError if some remain."""
     if copy is not None and not copy.is_file():
-        raise NotFoundError(f"{copy} is not a file", f"name a coordinator's copy of the journal; see {GUIDE}")
+        raise NotFoundError(f"{copy} is not a file", f"specify a coordinator's copy of the journal; see {GUIDE}")
 
-    async def put_back(database: Database) -> tuple[int, LossSummary | None]:
+    async def restore_changes(database: Database) -> tuple[int, LossSummary | None]:
         if copy is not None:
             await _report_from_copy(database, copy)
         recovered = await lost_changes.recover_changes(database, lambda count: print_message(f"recovered: {count}"))
         return recovered, await lost_changes.summarize_losses(database)
 
-    recovered, remaining = _run(data, put_back)
+    recovered, remaining = _run(data, restore_changes)
     if as_json:
         show_json({"recovered": recovered, "remaining": 0 if remaining is None else remaining.changes})
     else:
-        show(f"changes put back: {recovered}")
+        show(f"changes recovered: {recovered}")
     if remaining is not None:
         raise OperatorError(
-            f"changes that cannot be put back: {remaining.changes}. Their keys have changed since, or earlier changes "
+            f"changes that cannot be recovered: {remaining.changes}. Their keys have changed since, or earlier changes "
             "are missing too",
             f"list the keys with {command('repository', 'losses', data=data)}, and see {GUIDE}",
         )
@@ -99,14 +99,14 @@ def recover(data: Path, copy: Path | None, *, as_json: bool) -> int:
 
 
 def accept_loss(data: Path, *, yes: bool, as_json: bool) -> int:
-    """Give up the missing changes and start a new epoch; raises OperatorError."""
+    """Accept the loss of the missing changes, and start a new journal epoch; raises OperatorError."""
     report = _run(data, partial(_read_report, as_json=as_json))
     question = (
-        "Keys that were created in the missing changes are gone, with all data that they encrypted. "
-        "Keys that were disabled and grants that were revoked work again. Accept this?"
+        "Keys created by the missing changes will be lost, along with all data encrypted under them. "
+        "Keys that were disabled and grants that were revoked will work again. Accept this?"
     )
     if not report.changes:
-        question = f"No host has reported a loss yet; this also accepts any that it would report. {question}"
+        question = f"No host has reported a loss yet; this also accepts any loss that is still unreported. {question}"
     if not yes and not confirm(question):
         raise ForbiddenError("the loss was not accepted", "confirm on a terminal, or add --yes")
     epoch = _run(data, lambda database: lost_changes.accept_losses(database, HostClock().now()))
@@ -115,8 +115,8 @@ def accept_loss(data: Path, *, yes: bool, as_json: bool) -> int:
     else:
         show(f"the loss is accepted; the database is in epoch {epoch}")
     print_message(
-        "next: restart the security modules one after the other, because they refuse older records than they have "
-        "seen. Then repeat the lost changes, above all those that took access away"
+        "next: restart the security modules one at a time, because they reject records older than those they have "
+        "seen. Then repeat the lost changes, especially those that revoked access"
     )
     return Exit.DONE
 
@@ -140,9 +140,9 @@ async def _report_from_copy(database: Database, copy: Path) -> None:
 
 
 def _run(data: Path, action: Callable[[Database], Awaitable[T]]) -> T:
-    """Return the result of an action on the database of a data directory; raises OperatorError."""
+    """Open the database of a data directory, run an action on it, and return the result; raises OperatorError."""
     if not data.is_dir() or DataDirectory(data).installation() is None:
-        raise NotFoundError(f"no service was started on {data}", "name the data directory with --data")
+        raise NotFoundError(f"no service was started on {data}", "specify the data directory with --data")
 
     async def run() -> T:
         async with opened(repository_of(data)) as database:

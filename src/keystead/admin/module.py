@@ -1,6 +1,6 @@
-"""``keystead module`` and ``keystead identify``: adds and removes security modules while the service runs.
+"""``keystead module`` and ``keystead identify``: add, remove and identify security modules while Keystead runs.
 
-A module runs before the domain adds it, and until after the domain has removed it, so that no member is missing.
+A module is started before the domain adds it and stopped after the domain removes it, so no member is ever missing.
 """
 
 import asyncio
@@ -24,22 +24,21 @@ from keystead.primitives.signatures import IdentityPublic
 from keystead.services.security_module.state import module_file
 
 PATIENCE: Final = 20.0
-"""Seconds in which an added module must answer."""
 _PAUSE: Final = 0.2
 _AGAIN: Final = "then run the same command again"
 _PROBLEM: Final = "keystead: "
-"""Beginning of the line in which a role says why it cannot start."""
+"""Prefix of the log line in which a service reports why it cannot start."""
 
 
 def add_module(
     data: Path, root_slot: str | None, fingerprint: str | None, options: RequestOptions, device: Path | None = None
 ) -> int:
-    """Start another module and request that the domain adds it; a module that was started before is used again.
+    """Start another module, and request its addition to the domain. Reuses a module that is already started.
 
-    ``device`` is the file that names a hardware security module for its root secret.
+    ``device`` is a file that describes the hardware security module in which to store the root secret.
     """
     if device is not None and root_slot is not None:
-        raise errors.UsageError("a module has one root slot", "give either --root-slot or --device")
+        raise errors.UsageError("a module can have only one root slot", "pass either --root-slot or --device")
     root_slot, hardware = (root_slot, None) if device is None else ("pkcs11", roles.read_device(device))
     source, options = _absolute(data, options)
     state = documents.read_domain(source).state
@@ -65,7 +64,7 @@ def add_module(
 
 
 def remove_module(data: Path, name: str, options: RequestOptions) -> int:
-    """Request that the domain removes a module; stop the module once it is removed."""
+    """Request the removal of a module from the domain, and stop the module once it is removed."""
     source, options = _absolute(data, options)
     if _is_member(documents.read_domain(source).state, name):
         ended = request_change(source, lambda state, _: RemoveMember(changes.module_id(state, name)), options)
@@ -84,14 +83,14 @@ def remove_module(data: Path, name: str, options: RequestOptions) -> int:
 
 
 def _enter(data: Path) -> None:
-    """Make the data directory the working directory; raises ForbiddenError if it is another user's."""
+    """Change to the data directory; raises ForbiddenError if it belongs to another user."""
     folders.require_own(data)
     endpoint.require_own_roles(data)
     documents.enter(data)
 
 
 def _absolute(data: Path, options: RequestOptions) -> tuple[documents.DomainSource, RequestOptions]:
-    """Return the same with absolute paths, since commands change to the data directory, where addresses are short."""
+    """Resolve all paths, because the command changes to the data directory to keep socket paths short."""
     return documents.DomainSource(data=data.resolve()), RequestOptions(
         output=None if options.output is None else options.output.resolve(),
         lifetime=options.lifetime,
@@ -104,7 +103,7 @@ def _absolute(data: Path, options: RequestOptions) -> tuple[documents.DomainSour
 def _choose_root_slot(
     name: str, root_slot: str | None, device: role_configuration.HardwareSecurityModule | None
 ) -> None:
-    """Choose the kind of root slot, which a module never changes."""
+    """Record the kind of root slot for a new module. It can never be changed afterwards."""
     if device is not None:
         roles.use_device(Path(name), device)
     elif root_slot == "memory":
@@ -114,7 +113,7 @@ def _choose_root_slot(
 
 
 def _next_module(state: DomainState) -> str:
-    """Return the name of a module that was started and is no member yet, or else a new name."""
+    """Return the name of a module that was started but is not a member yet, or else an unused name."""
     waiting = [name for name in read_roster(Path()) if not _is_member(state, name)]
     return waiting[0] if waiting else new_module_name(Path())
 
@@ -124,7 +123,7 @@ def _is_member(state: DomainState, name: str) -> bool:
 
 
 async def _fingerprint_once_up(name: str) -> str:
-    """Wait for a module to answer, and return its fingerprint."""
+    """Wait until a module responds, and return its fingerprint."""
     loop = asyncio.get_running_loop()
     limit = loop.time() + PATIENCE
     while True:
@@ -132,17 +131,17 @@ async def _fingerprint_once_up(name: str) -> str:
             return await asyncio.to_thread(fingerprint_at, address(name))
         except errors.OperatorError:
             if (problem := _device_problem(name)) is not None:
-                raise errors.OperatorError(f"{name} waits for its device: {problem}", _AGAIN) from None
+                raise errors.OperatorError(f"{name} is waiting for its device: {problem}", _AGAIN) from None
             if loop.time() > limit:
                 raise errors.UnreachableError(
-                    f"{name} does not answer",
+                    f"{name} does not respond",
                     f"check that keystead up is running, and read {_log(name)}; then run the same command again",
                 ) from None
         await asyncio.sleep(_PAUSE)
 
 
 def _device_problem(name: str) -> str | None:
-    """Return why the device service of a module cannot start, if it has one and last said so."""
+    """Return the startup error of a module's device service, if that is the last line in its log."""
     log = _log(roles.device_of(name))
     lines = log.read_text(errors="replace").splitlines() if log.exists() else []
     return lines[-1].removeprefix(_PROBLEM) if lines and lines[-1].startswith(_PROBLEM) else None
@@ -154,16 +153,14 @@ def _log(name: str) -> Path:
 
 
 def _confirm(name: str, shown: str, expected: str | None) -> None:
-    """Have a person confirm the fingerprint, unless ``expected`` was given; raises OperatorError."""
+    """Compare the fingerprint with ``expected``, or else ask the user to confirm it; raises OperatorError."""
     again = f"compare it with the one in {_log(name)}, and run the same command again"
     if expected is None and (confirmed := confirm(f"Is that the fingerprint in {_log(name)}?")) is not None:
         expected = shown if confirmed else ""
     if expected is None:
         raise errors.OperatorError("the fingerprint was not confirmed", f"{again} with --fingerprint {shown}")
     if "".join(expected.split()) != "".join(shown.split()):
-        raise errors.ForbiddenError(
-            "the fingerprint does not match that of the module", f"{again}, or remove the module"
-        )
+        raise errors.ForbiddenError("the fingerprint does not match the module's", f"{again}, or remove the module")
 
 
 def show_fingerprint(address: str, *, as_json: bool) -> int:
@@ -179,22 +176,22 @@ def show_fingerprint(address: str, *, as_json: bool) -> int:
 def fingerprint_at(address: str) -> str:
     """Return the fingerprint of the public keys that the module at an address presents; raises OperatorError.
 
-    It proves nothing by itself: whoever listens at the address can present another module's public keys. A module
-    proves that it has the private keys when it signs the genesis.
+    The fingerprint alone proves nothing: anyone listening at the address can present another module's public keys. A
+    module proves that it has the private keys when it signs the genesis.
     """
     try:
         return _verified_fingerprint(asyncio.run(peers.call_module(address, Identify())))
     except (errors.PeerUnavailable, errors.Refusal) as error:
         raise error_kind(error)(
-            f"no security module answers at {address}: {error}", "check the address, and that the module is running"
+            f"no security module responds at {address}: {error}", "check the address, and that the module is running"
         ) from None
 
 
 def _verified_fingerprint(answer: Answer) -> str:
-    """Return the fingerprint of the keys; raises FormatError if the module states another."""
+    """Compute the fingerprint of the keys; raises FormatError if the module claims a different one."""
     identity = expected(PublicIdentity, answer)
     public = IdentityPublic(ed25519=identity.ed25519, mldsa65=identity.mldsa65)
     computed = module_fingerprint(public, identity.sealing, identity.slot)
     if identity.fingerprint != computed:
-        raise errors.FormatError("its fingerprint is not that of its keys")
+        raise errors.FormatError("its fingerprint does not match its public keys")
     return computed

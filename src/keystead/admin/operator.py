@@ -1,4 +1,4 @@
-"""``keystead operator``: shows, signs and gathers requests to change a domain."""
+"""``keystead operator``: shows and signs domain change requests, and combines their signatures."""
 
 from pathlib import Path
 
@@ -18,14 +18,14 @@ from keystead.primitives.randomness import SystemRandomness
 
 
 class GatheredReport(msgspec.Struct, frozen=True):
-    """``keystead operator gather --json``."""
+    """The output of ``keystead operator gather --json``."""
 
     quorum: bool
     signed_by: list[str]
     able: list[str]
     """Operators whose signatures would count."""
     approved: str | None
-    """File of the approved request; None until there is a quorum."""
+    """Path of the approved request; None until there is a quorum."""
 
 
 def show_request(source: DomainSource, request: Path, *, as_json: bool) -> int:
@@ -51,7 +51,7 @@ def sign_request(request: Path, key: Path | None, agent_key: Path | None, output
     elif agent_key is not None and key is None:
         signature = signing.signed_by_agent(agent_key, encoded)
     else:
-        raise UsageError("a signature needs exactly one key", "give either --key or --agent")
+        raise UsageError("signing needs exactly one key", "pass either --key or --agent")
     target = output or files.beside(request, files.SIGNATURE)
     files.write_signature(target, signature)
     if as_json:
@@ -64,7 +64,7 @@ def sign_request(request: Path, key: Path | None, agent_key: Path | None, output
 def gather_signatures(
     source: DomainSource, request: Path, signatures: list[Path], output: Path | None, *, as_json: bool
 ) -> int:
-    """Combine signatures into an approved request; return WAITING until they are a quorum."""
+    """Combine signatures into an approved request; return WAITING if they do not form a quorum yet."""
     view = read_domain(source)
     encoded, _ = files.read_request(request)
     found = ApprovedRequest(encoded, change_request.one_each(files.read_signatures(signatures)))
@@ -86,7 +86,7 @@ def gather_signatures(
 
 
 def generate_key(key: Path, comment: str, *, as_json: bool) -> int:
-    """Generate an operator's key."""
+    """Generate an operator key pair, and write it in OpenSSH format."""
     generated = OperatorKey.generate(SystemRandomness(), comment)
     files.write_secret(key, generated.dump())
     files.write_new(files.beside(key, ".pub"), f"{generated.public_line}\n".encode())

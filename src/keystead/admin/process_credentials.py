@@ -1,4 +1,4 @@
-"""Prints credentials for the shell, or for AWS clients that start a program to get some."""
+"""Prints credentials as shell ``export`` lines, or as JSON for the ``credential_process`` setting of AWS clients."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""``keystead repository``: moves a repository from SQLite to PostgreSQL."""
+"""``keystead repository move``: moves the key repository from SQLite to PostgreSQL."""
 
 import asyncio
 import os
@@ -15,22 +15,23 @@ from keystead.persistence import copying, engine, sqlite
 
 
 def move_repository(url: str, data: Path, *, as_json: bool) -> int:
-    """Copy all keys to an empty database, and use that from now on; raises OperatorError.
+    """Copy all keys to an empty PostgreSQL database, and switch to it; raises OperatorError.
 
-    The installation changes last, so an interrupted move changes nothing.
+    The installation record is updated last, so an interrupted move changes nothing.
     """
     check_database(url)
     directory = DataDirectory(data.resolve())
     installation = directory.installation() if directory.path.is_dir() else None
     if installation is None:
-        raise NotFoundError(f"no service was started on {data}", "name the data directory with --data")
+        raise NotFoundError(f"no service was started on {data}", "specify the data directory with --data")
     if installation.repository is not None:
         raise ForbiddenError(
-            f"the keys are in {engine.display_name(installation.repository)} already", "see keystead status"
+            f"the keys are already in {engine.display_name(installation.repository)}", "see keystead status"
         )
-    if has_own_roles(directory.path):  # which would go on with the SQLite file, and nothing would move what they write
+    # Separately configured services would keep writing to the SQLite file, and those writes would never be moved.
+    if has_own_roles(directory.path):
         raise ForbiddenError(
-            f"the configuration of each role of {data} names its database",
+            f"each service of {data} has the database in its own configuration file",
             "see docs/how-to/systemd.md, section PostgreSQL",
         )
     lock = directory.lock()
@@ -49,5 +50,5 @@ def move_repository(url: str, data: Path, *, as_json: bool) -> int:
         show_json({"keys": keys, "repository": url})
     else:
         show(f"moved {keys} keys to {engine.display_name(url)}")
-    print_message(f"keystead up uses them there: take a backup, then delete {source} and what is beside it")
+    print_message(f"keystead up now uses the new database: take a backup, then delete {source} and {source.name}-*")
     return Exit.DONE

@@ -20,24 +20,23 @@ from keystead.transport.coordinator_client import order_rotation, rotation
 from keystead.transport.unix import UnixNetwork
 
 _PAUSE: Final = 1.0
-"""Seconds between two updates of the progress bar."""
 _UNDER_WAY: Final = frozenset(
-    one.name.lower()
-    for one in (RotationStage.PLANNED, RotationStage.ADDED, RotationStage.FENCED, RotationStage.RESEALING)
+    stage.name.lower()
+    for stage in (RotationStage.PLANNED, RotationStage.ADDED, RotationStage.FENCED, RotationStage.RESEALING)
 )
 
 
 class UseReport(msgspec.Struct, frozen=True):
-    """Uses of a domain key, by all members together."""
+    """How often a domain key was used, summed over all members."""
 
     domain_key: str
     operations: int
     refusals: int
-    """Requests refused because the domain key is retired."""
+    """Number of requests that were rejected because the domain key is retired."""
 
 
 class RotationReport(msgspec.Struct, frozen=True):
-    """``keystead rotation status --json``."""
+    """The output of ``keystead rotation status --json``."""
 
     number: int
     stage: str
@@ -60,24 +59,24 @@ class RotationReport(msgspec.Struct, frozen=True):
 
 
 def control_rotation(data: Path, action: str, key: Path | None, limit: int, *, as_json: bool) -> int:
-    """Send an order to the coordinator, and print the state of the rotation."""
+    """Send a signed rotation command to the coordinator, and print the state of the rotation."""
     operator = key_of_person(data, key)
     enter(data.resolve())
 
-    async def send_order() -> RotationStatus:
-        network, where = UnixNetwork(), address(COORDINATOR)
-        known = await rotation(network, where)
+    async def send_command() -> RotationStatus:
+        network, coordinator = UnixNetwork(), address(COORDINATOR)
+        current = await rotation(network, coordinator)
         order = sign_order(
-            known, RotationAction[action.upper().replace("-", "_")], operator_id(operator.public), operator, limit
+            current, RotationAction[action.upper().replace("-", "_")], operator_id(operator.public), operator, limit
         )
-        return await order_rotation(network, where, order)
+        return await order_rotation(network, coordinator, order)
 
-    _print(rotation_report(_run_request(send_order())), as_json=as_json)
+    _print(rotation_report(_run_request(send_command())), as_json=as_json)
     return Exit.DONE
 
 
 def show_rotation(data: Path, *, as_json: bool, follow: bool) -> int:
-    """Print the state of the rotation; return WAITING while it cannot continue by itself."""
+    """Print the state of the rotation; return WAITING if it is paused or blocked."""
     enter(data.resolve())
     found = _run_request(_follow() if follow else rotation(UnixNetwork(), address(COORDINATOR)))
     report = rotation_report(found)
@@ -93,7 +92,7 @@ def _print(report: RotationReport, *, as_json: bool) -> None:
 
 
 def rotation_report(status: RotationStatus) -> RotationReport:
-    """Convert the coordinator's answer for printing."""
+    """Convert the coordinator's response to a report."""
     return RotationReport(
         number=status.number,
         stage=status.stage,
@@ -115,7 +114,7 @@ def rotation_report(status: RotationStatus) -> RotationReport:
 
 
 def print_rotation(report: RotationReport) -> None:
-    """Print the report for people."""
+    """Print the report in human-readable form."""
     console = plain_console()
     if not report.number:
         console.print("no domain key has been rotated yet; next: keystead rotation begin")
@@ -126,7 +125,7 @@ def print_rotation(report: RotationReport) -> None:
     if report.left_behind:
         console.print(f"shredding  {report.left_behind} keys marked for shredding are not rewrapped")
     if report.trouble:
-        console.print(styled("trouble", "red"), f"   {report.trouble}")
+        console.print(styled("problem", "red"), f"   {report.trouble}")
     for use in report.uses:
         if use.refusals:
             console.print(
@@ -138,7 +137,7 @@ def print_rotation(report: RotationReport) -> None:
 
 
 def _print_obstacles(report: RotationReport) -> None:
-    """Print what prevents the drop of the old domain keys, or how to drop them."""
+    """Print what blocks dropping the old domain keys, or else the command that drops them."""
     console = plain_console()
     for obstacle in report.obstacles:
         console.print(f"before the drop: {obstacle}")
@@ -150,12 +149,12 @@ def _print_obstacles(report: RotationReport) -> None:
 def _pace(report: RotationReport) -> str:
     limit = f", at most {report.limit}" if report.limit else ""
     left = "" if report.seconds_left is None else f", {ago(0, report.seconds_left * 1000)} left"
-    return f" ({report.rate} a second{limit}{left})" if report.left else ""
+    return f" ({report.rate} per second{limit}{left})" if report.left else ""
 
 
 async def _follow() -> RotationStatus:
-    """Show progress until the rotation is finished or needs a person; return its last state."""
-    from keystead.admin.rich_console import progress_bar  # noqa: PLC0415 - as in admin.console
+    """Show progress until the rotation finishes or needs an operator; return its last status."""
+    from keystead.admin.rich_console import progress_bar  # noqa: PLC0415 - rich is slow to import
 
     with progress_bar() as shown:
         bar = shown.add_task("rewrapped", total=None, pace="")
@@ -172,7 +171,7 @@ def _run_request(request: Coroutine[Any, Any, RotationStatus]) -> RotationStatus
         return asyncio.run(request)
     except PeerUnavailable as error:
         raise UnreachableError(
-            f"the coordinator does not answer: {error}", "start keystead, or read the coordinator's log"
+            f"the coordinator does not respond: {error}", "start keystead, or read the coordinator's log"
         ) from None
     except Refusal as refusal:
         raise ForbiddenError(str(refusal), "keystead rotation status shows the state of the rotation") from None

@@ -1,4 +1,4 @@
-"""``keystead shred``: gathers and verifies receipts for shredded keys."""
+"""``keystead shred``: creates and verifies receipts for shredded keys."""
 
 import asyncio
 from pathlib import Path
@@ -29,7 +29,7 @@ _SUFFIX = ".receipt"
 
 
 class ReceiptReport(msgspec.Struct, frozen=True):
-    """``keystead shred verify --json``."""
+    """The output of ``keystead shred verify --json``."""
 
     key: str
     status: str
@@ -43,7 +43,7 @@ class ReceiptReport(msgspec.Struct, frozen=True):
 
 
 def gather_receipt(data: Path, key_id: str, key: Path | None, output: Path | None, *, as_json: bool) -> int:
-    """Have every active member sign a receipt for a shredded key, and write it to a file."""
+    """Collect every active member's signature on a shredded key's receipt, and write the receipt to a file."""
     target = (output or Path(f"{key_id}{_SUFFIX}")).resolve()
     view = documents.read_domain(documents.DomainSource(data=data))
     operator = signing.key_of_person(data, key)
@@ -85,7 +85,7 @@ async def _record(key_id: KeyId) -> KeyRecord:
             f"cannot read the key: {error}", "check the key repository in the data directory"
         ) from None
     if record is None:
-        raise errors.NotFoundError(f"there is no key {key_id}", "give the id of a shredded key")
+        raise errors.NotFoundError(f"there is no key {key_id}", "specify the ID of a shredded key")
     return record
 
 
@@ -99,7 +99,7 @@ def _signatures(state: DomainState, question: SignReceipt, peers: HostPeers) -> 
             continue  # a missing signature is reported below
         except errors.Refusal as refusal:
             raise errors.ForbiddenError(
-                f"a module does not sign: {refusal}",
+                f"a module refused to sign: {refusal}",
                 "wait until DescribeShredding shows that nothing is outstanding, then try again",
             ) from None
         signed |= {member.id: answer for member in state.members if _is_signed_by(member, answer)}
@@ -118,6 +118,7 @@ def _is_signed_by(member: Member, answer: ReceiptSigned) -> bool:
 
 
 def _common_body(answers: dict[bytes, ReceiptSigned]) -> tuple[bytes, list[ReceiptSignature]]:
+    """Return the receipt body that all members signed, and their signatures; raises if the bodies differ."""
     bodies = {answer.body for answer in answers.values()}
     if len(bodies) != 1:
         raise errors.ForbiddenError(
@@ -162,11 +163,11 @@ def _print(report: ReceiptReport) -> None:
         console.print(f"  {line}")
     if report.outstanding:
         outstanding = ", ".join(report.outstanding)
-        console.print(f"it is unknown whether these still have them: {outstanding}", style="yellow")
+        console.print(f"these modules may still have the domain keys: {outstanding}", style="yellow")
     if report.given_up:
         console.print(
             f"the primary key in {report.given_up} never confirmed the shredding, and was given up", style="yellow"
         )
-    console.print("it does not cover a recovery, or a recovery member, that was approved and never installed")
+    console.print("the receipt does not cover a recovery or recovery member that was approved but never installed")
     if any("slot file" in line for line in report.holders):
         console.print("a root slot in a file does not protect against a copy of the disk from before the drop")

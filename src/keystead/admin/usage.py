@@ -1,4 +1,4 @@
-"""``keystead usage``: who used which key how often, counted from the modules' audit trails."""
+"""``keystead usage``: counts requests per key, from the modules' audit trails."""
 
 from heapq import merge
 from pathlib import Path
@@ -29,9 +29,9 @@ class UsageReport(msgspec.Struct, frozen=True):
 def show_usage(
     data: Path, directories: tuple[Path, ...], archive: str, options: UseFilter, *, as_csv: bool, as_json: bool
 ) -> int:
-    """Print the counts of the selected uses, oldest first; raises OperatorError."""
+    """Print the counts of the matching requests, oldest first; raises OperatorError."""
     if as_csv and as_json:
-        raise UsageError("--csv and --json exclude each other", "give one of them")
+        raise UsageError("--csv and --json cannot be used together", "pass only one of them")
     sought = parse_filter(options, system.HostClock().now())
     trails = find_trails(data, directories, archive)
     entries = merge(*[trail.entries(sought.since) for trail in trails], key=lambda entry: entry.time)

@@ -1,4 +1,5 @@
-"""The command line.
+"""The command-line interface (CLI).
 
-Answers go to standard output; what went wrong, and what to do next, to standard error; lower case, no full stop.
+Results go to standard output. Errors and suggested next steps go to standard error, in lower case and without a final
+period.
 """

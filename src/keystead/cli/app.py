@@ -1,4 +1,7 @@
-"""The command line: every command with its arguments and help; ``keystead.admin`` does the work."""
+"""The top-level commands and the list of command groups.
+
+This package declares only arguments and help texts; ``keystead.admin`` implements the commands.
+"""
 
 from pathlib import Path
 from typing import Annotated, Final, cast
@@ -33,10 +36,10 @@ from keystead.host.terminal import EXIT_STATUSES, Exit, print_message, show
 
 app = typer.Typer(
     name="keystead",
-    help="A key management service that you run yourself and that speaks the AWS KMS protocol.",
+    help="A self-hosted key management service that implements the AWS KMS protocol.",
     no_args_is_help=True,
     pretty_exceptions_enable=False,
-    context_settings={"help_option_names": ["-h", "--help"]},  # of every command below too
+    context_settings={"help_option_names": ["-h", "--help"]},  # inherited by all subcommands
 )
 
 
@@ -45,7 +48,7 @@ def options(
     *,
     version: Annotated[bool, typer.Option("--version", help="Print the version and exit.", is_eager=True)] = False,
 ) -> None:
-    """Handle options without a command."""
+    """Handle the options that work without a command."""
     if version:
         show(f"keystead {__version__}")
         raise typer.Exit
@@ -59,7 +62,7 @@ host.app.add_typer(host_service.app)
 
 @app.command()
 def env(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
-    """Print the export lines for AWS clients: eval "$(keystead env)"."""
+    """Print the environment variables for AWS clients. Usage: eval "$(keystead env)"."""
     from keystead.admin.up import show_environment
 
     raise typer.Exit(show_environment(data, as_json=as_json))
@@ -73,14 +76,15 @@ app.command()(login.signer)
 def console(
     *,
     profile: Annotated[
-        str | None, typer.Option(metavar="NAME", help="Your AWS profile. Default: what the AWS CLI would use.")
+        str | None, typer.Option(metavar="NAME", help="AWS profile to use. Default: the same as the AWS CLI.")
     ] = None,
     port: Annotated[
-        int, typer.Option(min=0, max=65_535, help="Port on this computer. Default: any.", show_default=False)
+        int,
+        typer.Option(min=0, max=65_535, help="Local port to listen on. Default: any free port.", show_default=False),
     ] = 0,
     as_json: AsJson = False,
 ) -> None:
-    """Show keys, events and the domain in a browser on this computer, with your own permissions."""
+    """Serve a local web console for keys, audit events and the domain, using your own AWS credentials."""
     from keystead.admin.web_console.command import serve_console
 
     raise typer.Exit(serve_console(profile, port, as_json=as_json))
@@ -90,11 +94,11 @@ def console(
 def client_model(
     *,
     directory: Annotated[
-        Path, typer.Option(metavar="DIRECTORY", help="Where boto3 and the AWS CLI look for service models.")
+        Path, typer.Option(metavar="DIRECTORY", help="Directory from which boto3 and the AWS CLI load service models.")
     ] = Path("~/.aws/models"),
     as_json: AsJson = False,
 ) -> None:
-    """Teach boto3 and the AWS CLI Keystead's own operations, such as aws keystead encrypt-batch."""
+    """Add Keystead's extra operations, such as aws keystead encrypt-batch, to boto3 and the AWS CLI."""
     from keystead.admin.client_model import write_model
 
     raise typer.Exit(write_model(directory.expanduser(), as_json=as_json))
@@ -102,7 +106,7 @@ def client_model(
 
 @app.command()
 def status(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
-    """Show modules, domain version and number of keys; exit status 0 if keys can be used."""
+    """Show the modules, the domain version and the number of keys. Exits with 0 if keys can be used."""
     from keystead.admin.status import show_status
 
     raise typer.Exit(show_status(data, as_json=as_json))
@@ -111,15 +115,15 @@ def status(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
 @app.command()
 def health(
     *,
-    config: Annotated[Path, typer.Option(help="The role's configuration, TOML.")],
-    live: Annotated[bool, typer.Option("--live", help="Only check whether the process answers.")] = False,
+    config: Annotated[Path, typer.Option(help="The service's configuration file (TOML).")],
+    live: Annotated[bool, typer.Option("--live", help="Only check whether the process responds.")] = False,
     newest_domain: Annotated[
         bool,
-        typer.Option("--newest-domain", help="For a link: also check that its modules have the newest domain version."),
+        typer.Option("--newest-domain", help="Link only: also check that its modules have the newest domain version."),
     ] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Check one role; exit status 0 if it can do its job, 6 if it cannot at present, 4 if it does not answer."""
+    """Check one service. Exits with 0 if it is healthy, 6 if it is not ready, and 4 if it does not respond."""
     from keystead.admin.health import show_health
 
     raise typer.Exit(show_health(config, live=live, newest_domain=newest_domain, as_json=as_json))
@@ -131,7 +135,7 @@ def identify(
     *,
     as_json: AsJson = False,
 ) -> None:
-    """Print the fingerprint of a security module, to compare with the one in its log on its own host."""
+    """Print a security module's fingerprint, so that you can compare it with the one in the module's log."""
     from keystead.admin.module import show_fingerprint
 
     raise typer.Exit(show_fingerprint(address, as_json=as_json))
@@ -143,11 +147,11 @@ app.command()(audit.usage)
 
 @app.command()
 def serve(
-    role: Annotated[RoleName, typer.Argument(help="The role to run.")],
+    role: Annotated[RoleName, typer.Argument(help="The service to run.")],
     *,
-    config: Annotated[Path, typer.Option(help="The role's configuration, TOML.")],
+    config: Annotated[Path, typer.Option(help="The service's configuration file (TOML).")],
 ) -> None:
-    """Run one role in the foreground, as a service manager does."""
+    """Run one service in the foreground, as a service manager such as systemd does."""
     from keystead.bootstrap.serving import serve_role
 
     raise typer.Exit(serve_role(role, config))
@@ -169,11 +173,14 @@ GROUPS: Final = (
     upgrade,
     objects,
 )
-"""The modules with groups of commands, in the order of the help."""
+"""The modules that define command groups, in the order in which ``--help`` lists them."""
 
 
 def command_line(first: str | None = None) -> TyperGroup:
-    """Return all commands, or at least the one that the first argument names, because each takes time to prepare."""
+    """Build the command tree.
+
+    Building a group takes time, so if the first argument names a command or group, the other groups are left out.
+    """
     commands = cast("TyperGroup", typer.main.get_command(app))
     if first not in commands.commands:
         named = [group for group in GROUPS if group.app.info.name == first]
@@ -183,7 +190,7 @@ def command_line(first: str | None = None) -> TyperGroup:
 
 
 def run(arguments: list[str]) -> int:
-    """Run a command line, print its error if there is one, and return its exit status."""
+    """Run a command, print its error if it fails, and return its exit status."""
     try:
         command_line(*arguments[:1])(arguments)
     except OperatorError as error:
@@ -197,10 +204,10 @@ def run(arguments: list[str]) -> int:
             "run the command as the owner of that file, or check the disk",
         )
         return Exit.NOT_FOUND if isinstance(error, PermissionError) else Exit.FAILED
-    except UnicodeEncodeError as error:  # what it was may be secret
+    except UnicodeEncodeError as error:  # the string may be secret, so it is not printed
         print_message(
-            f"a name or an answer cannot be written in {error.encoding}",
-            "name files and directories in UTF-8, and use a locale such as C.UTF-8",
+            f"a file name or the output cannot be encoded in {error.encoding}",
+            "use UTF-8 names for files and directories, and set a locale such as C.UTF-8",
         )
         return Exit.FAILED
     return 0

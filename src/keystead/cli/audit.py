@@ -1,4 +1,4 @@
-"""``keystead audit``: what was recorded of each use of a key, and of each session and change of identities."""
+"""``keystead audit``: shows and verifies the audit trails of key use, sessions and identity changes."""
 
 from pathlib import Path
 from typing import Annotated
@@ -10,7 +10,7 @@ from keystead.host.data_directory import DEFAULT_DATA
 
 Trails = Annotated[
     list[Path] | None,
-    typer.Option("--trail", metavar="DIRECTORY", help="Copied parts of one trail; may be repeated."),
+    typer.Option("--trail", metavar="DIRECTORY", help="Directory with a copy of one audit trail. Can be repeated."),
 ]
 
 Archive = Annotated[
@@ -18,15 +18,15 @@ Archive = Annotated[
     typer.Option(
         "--archive",
         metavar="DIRECTORY-OR-URL",
-        help="Also read the parts in this archive, such as s3://BUCKET/PREFIX.",
+        help="Also read the audit files in this archive, such as s3://BUCKET/PREFIX.",
     ),
 ]
 
-Key = Annotated[str, typer.Option(help="Only uses of this key, by id or ARN.")]
+Key = Annotated[str, typer.Option(help="Only requests for this key (ID or ARN).")]
 Principal = Annotated[
     str,
     typer.Option(
-        help="Only this principal: an ARN; user/NAME, role/NAME or root of any account; or ISSUER|SUBJECT of a login."
+        help="Only this principal: an ARN; user/NAME, role/NAME or root in any account; or a login's ISSUER|SUBJECT."
     ),
 ]
 Operation = Annotated[str, typer.Option(help="Only this operation, such as Decrypt or CreateUser.")]
@@ -36,7 +36,9 @@ Since = Annotated[
 Until = Annotated[str, typer.Option(metavar="TIME", help="End time, in the same format.")]
 
 app = typer.Typer(
-    name="audit", help="The audit trails: who used keys, made sessions and changed users.", no_args_is_help=True
+    name="audit",
+    help="Show and verify the audit trails of key use, sessions and identity changes.",
+    no_args_is_help=True,
 )
 
 
@@ -47,7 +49,7 @@ def show(  # noqa: PLR0913, options of a command
     principal: Principal = "",
     operation: Operation = "",
     request: Annotated[
-        str, typer.Option(metavar="ID", help="Only the request with this id, which the client received.")
+        str, typer.Option(metavar="ID", help="Only the request with this ID, as returned to the client.")
     ] = "",
     since: Since = "",
     until: Until = "",
@@ -57,7 +59,7 @@ def show(  # noqa: PLR0913, options of a command
     data: Data = DEFAULT_DATA,
     as_json: AsJson = False,
 ) -> None:
-    """Show who did what with which key, user or role, and the result; with --json as AWS CloudTrail events."""
+    """Show who did what with which key, user or role, and the result. With --json, print AWS CloudTrail events."""
     from keystead.admin.audit import UseFilter, show_uses
 
     uses = UseFilter(
@@ -78,7 +80,7 @@ def verify(
     head: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="HEAD", help="A head that was printed before and must still be in a trail; may be repeated."
+            metavar="HEAD", help="A head digest from an earlier run that a trail must still contain. Can be repeated."
         ),
     ] = None,
     trail: Trails = None,
@@ -88,7 +90,7 @@ def verify(
     domain: DomainOption = None,
     as_json: AsJson = False,
 ) -> None:
-    """Verify that nothing in the trails was changed, removed or added; exit status 1 if something was."""
+    """Verify that no audit record was changed, removed or inserted. Exits with 1 if one was."""
     from keystead.admin.audit import verify_trails
     from keystead.admin.domain.documents import DomainSource
 
@@ -109,7 +111,7 @@ def usage(  # noqa: PLR0913, options of a command
     as_csv: Annotated[bool, typer.Option("--csv", help="Print comma-separated values.")] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Count uses by hour, account, key, operation, and the service that acted for the caller."""
+    """Count requests by hour, account, key, operation, and the service that acted for the caller."""
     from keystead.admin.audit import UseFilter
     from keystead.admin.usage import show_usage
 

@@ -15,7 +15,7 @@ S3Settings = Annotated[
     typer.Option(metavar="FILE", help="TOML file with the access key, region and endpoint for a target in S3."),
 ]
 
-app = typer.Typer(name="backup", help="Backups of the whole installation, taken while it runs.")
+app = typer.Typer(name="backup", help="Back up the whole installation while it is running.")
 
 
 @app.callback(invoke_without_command=True)
@@ -24,22 +24,22 @@ def backup(
     *,
     data: Data = DEFAULT_DATA,
     to: Annotated[
-        Path | None, typer.Option(help="The file to write, or a folder for a file that is named after the time.")
+        Path | None, typer.Option(help="The file to write, or a directory in which to create a timestamped file.")
     ] = None,
     keep: Annotated[
         int | None,
-        typer.Option(min=1, help="Then delete the oldest backups in that folder, so that this many are left."),
+        typer.Option(min=1, help="Keep this many backups in that directory, and delete older ones."),
     ] = None,
     with_root_slots: Annotated[
-        bool, typer.Option("--with-root-slots", help="Include the modules' root slots, unencrypted.")
+        bool, typer.Option("--with-root-slots", help="Include the modules' root secrets, unencrypted.")
     ] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Take a backup, unless a command follows."""
+    """Create a backup, unless a subcommand is given."""
     if context.invoked_subcommand is not None:
         return
     if to is None:
-        raise UsageError("a backup needs a file", "name one with --to")
+        raise UsageError("no backup file was specified", "specify one with --to")
     from keystead.admin.backup.commands import take_backup
 
     raise typer.Exit(take_backup(data, to, keep=keep, root_slots=with_root_slots, as_json=as_json))
@@ -47,7 +47,7 @@ def backup(
 
 @app.command()
 def verify(archive: Archive, *, as_json: AsJson = False) -> None:
-    """Verify a backup: every digest, the domain's documents and the database."""
+    """Verify a backup's checksums, domain documents and database."""
     from keystead.admin.backup.commands import verify_backup
 
     raise typer.Exit(verify_backup(archive, as_json=as_json))
@@ -61,12 +61,12 @@ def continuous(
         str | None, typer.Option(metavar="DIRECTORY-OR-URL", help="The target: a directory, or s3://BUCKET/PREFIX.")
     ] = None,
     s3_settings: S3Settings = None,
-    off: Annotated[bool, typer.Option("--off", help="Stop the continuous backup; the target stays as it is.")] = False,
+    off: Annotated[bool, typer.Option("--off", help="Stop the continuous backup. The target is not changed.")] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Copy every change to a target within seconds, from now on and after every restart."""
+    """Enable continuous backup, which copies every change to a target within seconds. It persists across restarts."""
     if off == (to is not None) or (off and s3_settings is not None):
-        raise UsageError("a continuous backup needs either a target or --off", "name a target with --to, or give --off")
+        raise UsageError("a continuous backup needs either a target or --off", "pass either --to TARGET or --off")
     from keystead.admin.backup.continuous import disable_continuous_backup, enable_continuous_backup
 
     if to is None:
@@ -79,13 +79,11 @@ def restore(
     *,
     data: NewData = DEFAULT_DATA,
     against: Annotated[
-        Path | None, typer.Option(help="The data directory that the backup replaces, to show what would be lost.")
+        Path | None, typer.Option(help="Compare with the data directory being replaced, and show what would be lost.")
     ] = None,
     changes_from: Annotated[
         str | None,
-        typer.Option(
-            metavar="DIRECTORY-OR-URL", help="Also apply the later changes from this target of a continuous backup."
-        ),
+        typer.Option(metavar="DIRECTORY-OR-URL", help="Also apply later changes from this continuous backup target."),
     ] = None,
     s3_settings: S3Settings = None,
     until: Annotated[
@@ -107,7 +105,9 @@ def restore(
         source = parse_change_source(changes_from, s3_settings, until)
         raise typer.Exit(restore_with_changes(archive, data, against, source, dry_run=dry_run, as_json=as_json))
     if until is not None or s3_settings is not None:
-        raise UsageError("--until and --s3-settings are for a continuous backup", "name its target with --changes-from")
+        raise UsageError(
+            "--until and --s3-settings apply only to a continuous backup", "specify its target with --changes-from"
+        )
     from keystead.admin.backup.commands import restore_backup
 
     raise typer.Exit(restore_backup(archive, data, against, dry_run=dry_run, as_json=as_json))

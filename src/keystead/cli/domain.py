@@ -9,7 +9,7 @@ from keystead.cli import domain_request
 from keystead.cli.options import AsJson, Data, DirectoryOption, DomainOption
 from keystead.host.data_directory import DEFAULT_DATA
 
-app = typer.Typer(name="domain", help="The cryptographic domain, and changes of it.", no_args_is_help=True)
+app = typer.Typer(name="domain", help="Inspect and change the cryptographic domain.", no_args_is_help=True)
 app.add_typer(domain_request.app)
 
 
@@ -21,7 +21,7 @@ def show(
     domain: DomainOption = None,
     as_json: AsJson = False,
 ) -> None:
-    """Show members, operators, rules, domain keys and holders, verified from the newest domain token."""
+    """Verify the newest domain token, and show its members, operators, rules, domain keys and key holders."""
     from keystead.admin.domain.documents import DomainSource
     from keystead.admin.domain.overview import show_domain
 
@@ -31,7 +31,7 @@ def show(
 
 @app.command()
 def status(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
-    """Show the version at each module; exit status 6 while a change or a member is missing."""
+    """Show each module's domain version. Exits with 6 while a change is pending or a member is unavailable."""
     from keystead.admin.domain.overview import show_installation
 
     raise typer.Exit(show_installation(data, as_json=as_json))
@@ -45,7 +45,7 @@ def history(
     domain: DomainOption = None,
     as_json: AsJson = False,
 ) -> None:
-    """Show every version: the change, who signed it, and which module made its token."""
+    """List every domain version with its change, its signers, and the module that created its token."""
     from keystead.admin.domain.documents import DomainSource
     from keystead.admin.domain.overview import show_history
 
@@ -56,26 +56,26 @@ def history(
 @app.command()
 def install(
     approved: Annotated[
-        Path, typer.Argument(help="A request; or an approved one, as keystead operator gather writes it.")
+        Path, typer.Argument(help="A request file, or an approved request from keystead operator gather.")
     ],
     signatures: Annotated[
-        list[Path] | None, typer.Argument(help="Signatures of the request, unless it is an approved one.")
+        list[Path] | None, typer.Argument(help="Signature files. Omit them for an approved request.")
     ] = None,
     *,
     data: Data = DEFAULT_DATA,
     key: Annotated[
         Path | None,
         typer.Option(
-            help="Key file of the submitting operator, with the permission govern or carry.",
-            show_default="that of keystead up, or of this host's coordinator",
+            help="Key file of the submitting operator, who needs the govern or carry permission.",
+            show_default="the key created by keystead up, or the key of this host's coordinator",
         ),
     ] = None,
     module: Annotated[
-        str | None, typer.Option(help="Address of the module that makes the token; by default the first that answers.")
+        str | None, typer.Option(help="Address of the module that creates the token. Default: the first to respond.")
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Install what a quorum has signed: a module makes the token, the coordinator brings it to every member."""
+    """Install a change that a quorum has signed. A module creates the token, and the coordinator distributes it."""
     from keystead.admin.domain.installation import install_signed
 
     raise typer.Exit(install_signed(data, approved, signatures or [], key, module, as_json=as_json))

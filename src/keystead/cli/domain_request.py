@@ -1,4 +1,4 @@
-"""``keystead domain request``: writes requests to change the domain, one command for each kind of change."""
+"""``keystead domain request``: creates requests to change the domain, with one subcommand per kind of change."""
 
 from enum import StrEnum
 from pathlib import Path
@@ -12,30 +12,30 @@ from keystead.host.data_directory import DEFAULT_DATA
 if TYPE_CHECKING:
     from keystead.admin.domain.requests import MakeChange
 
-KeyArgument = Annotated[str, typer.Argument(help="First digits of the domain key's id.")]
+KeyArgument = Annotated[str, typer.Argument(help="ID of the domain key, or a unique prefix of it.")]
 AttributesArgument = Annotated[
-    list[str] | None, typer.Argument(help="Such as place=frankfurt. None of them: no attributes.")
+    list[str] | None, typer.Argument(help="Attributes such as place=frankfurt. Omit them to remove all attributes.")
 ]
 ModuleAddress = Annotated[
     str,
     typer.Argument(
-        help="Address of the module, such as unix:run/module-3.sock; file:PATH for the answer of an offline module."
+        help="Address of the module, such as unix:run/module-3.sock, or file:PATH for an offline module's response."
     ),
 ]
 LoseKeys = Annotated[
     bool,
-    typer.Option("--lose-keys", help="Accept the loss of customers' keys that no other hardware security module has."),
+    typer.Option("--lose-keys", help="Accept the loss of customer keys that are in no other hardware security module."),
 ]
 
 
 class Demanding(StrEnum):
-    """Whom a domain can demand attributes of."""
+    """The kinds of party for which a domain can require attributes."""
 
     MODULES = "modules"
     OPERATORS = "operators"
 
 
-app = typer.Typer(name="request", help="Write a request to change the domain.", no_args_is_help=True)
+app = typer.Typer(name="request", help="Create a request to change the domain.", no_args_is_help=True)
 
 
 @app.callback()
@@ -51,13 +51,13 @@ def options(  # noqa: PLR0913, options of a command
     fingerprint: Annotated[
         list[str] | None,
         typer.Option(
-            help="Fingerprint of what the change adds, as printed where that was made; any other is refused. Can be "
-            "repeated."
+            help="Expected fingerprint of the module, host or operator being added, as printed where it was created. "
+            "A mismatch is rejected. Can be repeated."
         ),
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Store the options that precede the kind of request."""
+    """Store the options that come before the subcommand."""
     from keystead.admin.domain.documents import DomainSource
     from keystead.admin.domain.requests import RequestOptions
 
@@ -68,7 +68,7 @@ def options(  # noqa: PLR0913, options of a command
 
 
 def _request(context: typer.Context, make_change: "MakeChange") -> None:
-    """Request a change with the options that precede its kind."""
+    """Request a change, using the options that came before the subcommand."""
     from keystead.admin.domain.requests import request_change
 
     source, chosen = context.obj
@@ -77,7 +77,7 @@ def _request(context: typer.Context, make_change: "MakeChange") -> None:
 
 @app.command("add-domain-key")
 def add_domain_key(context: typer.Context) -> None:
-    """Add a new domain key, which encrypts everything new from then on."""
+    """Add a domain key, which is used for all new encryption from then on."""
     from keystead.core.domain.change_request import AddDomainKey
 
     _request(context, lambda *_: AddDomainKey())
@@ -85,7 +85,7 @@ def add_domain_key(context: typer.Context) -> None:
 
 @app.command("retire-domain-key")
 def retire_domain_key(context: typer.Context, key: KeyArgument) -> None:
-    """Refuse to decrypt with a domain key, but keep it; reinstate-domain-key undoes this."""
+    """Stop decrypting with a domain key without destroying it. To undo this, use reinstate-domain-key."""
     from keystead.admin.domain.changes import domain_key
     from keystead.core.domain.change_request import RetireDomainKey
 
@@ -108,10 +108,10 @@ def add_module(
     address: ModuleAddress,
     *,
     offline: Annotated[
-        bool, typer.Option("--offline", help="The module is a recovery member, which stays offline.")
+        bool, typer.Option("--offline", help="Add the module as a recovery member, which stays offline.")
     ] = False,
 ) -> None:
-    """Add a security module. Compare its fingerprint with the one in its log on its own host."""
+    """Add a security module. Compare its fingerprint with the one in the log on the module's host."""
     from keystead.admin.domain.requests import request_member
     from keystead.core.domain.state import MemberRole
 
@@ -123,9 +123,9 @@ def add_module(
 @app.command("add-host")
 def add_host(
     context: typer.Context,
-    application: Annotated[Path, typer.Argument(help="The application that keystead join wrote on the new host.")],
+    application: Annotated[Path, typer.Argument(help="The application file that keystead join wrote on the new host.")],
 ) -> None:
-    """Add a host: its security module, and the operators of its services. Compare the fingerprint that it printed."""
+    """Add a host's security module and service operators. Compare the fingerprint with the one the host printed."""
     from keystead.admin.hosts import read_application
 
     _request(context, lambda *_: read_application(application)[1])
@@ -134,22 +134,24 @@ def add_host(
 @app.command("remove-host")
 def remove_host(
     context: typer.Context,
-    name: Annotated[list[str], typer.Argument(help="Name of the host. Name all hosts that are lost in one request.")],
+    name: Annotated[
+        list[str], typer.Argument(help="Host names. If several hosts are lost, list them all in one request.")
+    ],
     *,
     lost: Annotated[
-        bool, typer.Option("--lost", help="Declare that they are destroyed, and will never install anything again.")
+        bool, typer.Option("--lost", help="Declare the hosts destroyed: they will never install another change.")
     ] = False,
     also: Annotated[
         list[str] | None,
         typer.Option(
             metavar="NAME",
-            help="A module or service that runs there but belongs to no known host, by name or the first digits of "
-            "its id. Can be repeated.",
+            help="Also remove this module or service, which runs on these hosts but is not assigned to any host. "
+            "Give its name or an ID prefix. Can be repeated.",
         ),
     ] = None,
     lose_keys: LoseKeys = False,
 ) -> None:
-    """Remove hosts: their security modules, and the operators of their services."""
+    """Remove hosts, including their security modules and service operators."""
     from keystead.admin.domain.requests import request_host_removal
 
     source, chosen = context.obj
@@ -159,10 +161,10 @@ def remove_host(
 @app.command("remove-module")
 def remove_module(
     context: typer.Context,
-    name: Annotated[str, typer.Argument(help="Name of the module, or the first digits of its id.")],
+    name: Annotated[str, typer.Argument(help="Name of the module, or a prefix of its ID.")],
     *,
     lost: Annotated[
-        bool, typer.Option("--lost", help="Declare that it is destroyed, and will never install anything again.")
+        bool, typer.Option("--lost", help="Declare the module destroyed: it will never install another change.")
     ] = False,
     lose_keys: LoseKeys = False,
 ) -> None:
@@ -176,13 +178,13 @@ def remove_module(
 def add_operator(
     context: typer.Context,
     name: Annotated[str, typer.Argument(help="Name of the operator in the domain.")],
-    public_key: Annotated[Path, typer.Argument(help="OpenSSH public key file (.pub), ssh-ed25519 or its FIDO kind.")],
+    public_key: Annotated[Path, typer.Argument(help="OpenSSH public key file (.pub): Ed25519, with or without FIDO.")],
     permission: Annotated[
         list[str] | None,
         typer.Option(help="A permission: govern, carry, serve, vouch, link or identify. Can be repeated."),
     ] = None,
 ) -> None:
-    """Add an operator, or change the name or permissions of one."""
+    """Add an operator, or change an existing operator's name or permissions."""
     from keystead.admin.domain.changes import operator_change
 
     _request(context, lambda *_: operator_change(name, public_key, permission or []))
@@ -191,7 +193,7 @@ def add_operator(
 @app.command("remove-operator")
 def remove_operator(
     context: typer.Context,
-    name: Annotated[str, typer.Argument(help="Name of the operator, or the first digits of its id.")],
+    name: Annotated[str, typer.Argument(help="Name of the operator, or a prefix of its ID.")],
 ) -> None:
     """Remove an operator permanently."""
     from keystead.core.domain.change_request import RemoveOperator
@@ -203,13 +205,15 @@ def remove_operator(
 @app.command("change-rules")
 def change_rules(
     context: typer.Context,
-    constitutional: Annotated[str, typer.Option(help='Who must sign, such as "2 of (ada, ben, cy) and 1 of (dee)".')],
+    constitutional: Annotated[
+        str, typer.Option(help='The default quorum, such as "2 of (ada, ben, cy) and 1 of (dee)".')
+    ],
     rule: Annotated[
         list[str] | None,
-        typer.Option(help='Rule for one routine kind: "add-domain-key=1 of (ada, ben)". Can be repeated.'),
+        typer.Option(help='Quorum for one routine kind of change: "add-domain-key=1 of (ada, ben)". Can be repeated.'),
     ] = None,
 ) -> None:
-    """Replace all quorum rules; kinds without a rule of their own need the constitutional one."""
+    """Replace all quorum rules. The constitutional rule applies to every kind of change without its own rule."""
     from keystead.admin.domain.changes import rules_change
 
     _request(context, lambda state, _: rules_change(state, constitutional, rule or []))
@@ -232,10 +236,12 @@ def change_parameters(
 @app.command("set-attributes")
 def set_attributes(
     context: typer.Context,
-    name: Annotated[str, typer.Argument(help="Name of a module or operator, or its id, also before it is added.")],
+    name: Annotated[
+        str, typer.Argument(help="Name or ID of a module or operator. An ID also works before it is added.")
+    ],
     attributes: AttributesArgument = None,
 ) -> None:
-    """Give a module or operator attributes, in place of those that it has."""
+    """Replace the attributes of a module or operator."""
     from keystead.admin.domain.changes import attributes_change
 
     _request(context, lambda state, _: attributes_change(state, name, attributes or []))
@@ -244,10 +250,13 @@ def set_attributes(
 @app.command("demand-attributes")
 def demand_attributes(
     context: typer.Context,
-    of: Annotated[Demanding, typer.Argument(help="Of whom: modules, or operators that may govern.")],
+    of: Annotated[
+        Demanding,
+        typer.Argument(help="Who must have the attributes: modules, or operators with the govern permission."),
+    ],
     attributes: AttributesArgument = None,
 ) -> None:
-    """Let nobody without these attributes into the domain, in place of what it demands so far."""
+    """Set the attributes that are required to join the domain, replacing the current requirement."""
     from keystead.admin.domain.changes import demands_change
 
     _request(context, lambda state, _: demands_change(state, of.value, attributes or []))
@@ -259,12 +268,12 @@ def drop_domain_key(
     key: KeyArgument,
     park: Annotated[
         list[str] | None,
-        typer.Option(help="A module that does not answer, and leaves the domain. Can be repeated."),
+        typer.Option(help="Remove this unresponsive module from the domain as part of the drop. Can be repeated."),
     ] = None,
     *,
     lose_keys: LoseKeys = False,
 ) -> None:
-    """Destroy a retired domain key at every member; each remaining member renews its sealing key."""
+    """Destroy a retired domain key on every member. Each remaining member renews its sealing key."""
     from keystead.admin.domain.changes import drop_change
 
     _request(context, lambda state, peers: drop_change(state, peers, key, park or [], loses_keys=lose_keys))
@@ -280,7 +289,7 @@ def renew_holder(context: typer.Context, address: ModuleAddress) -> None:
 
 @app.command("record-destruction")
 def record_destruction(context: typer.Context, address: ModuleAddress) -> None:
-    """Have a removed module destroy its sealing key, and record its signed statement."""
+    """Tell a removed module to destroy its sealing key, and record its signed confirmation."""
     from keystead.core.domain.change_request import RecordDestruction
 
     _request(context, lambda _, peers: RecordDestruction(peers.attestation(address)))
@@ -293,14 +302,14 @@ def abandon(
         list[str] | None,
         typer.Option(
             "--lost",
-            help="A module that is destroyed and will never install anything again. Can be repeated.",
+            help="Declare this module destroyed: it will never install another change. Can be repeated.",
         ),
     ] = None,
     token: Annotated[
-        str | None, typer.Option(help="Hash of the domain token; by default the one that is being installed.")
+        str | None, typer.Option(help="Hash of the domain token. Default: the token being installed.")
     ] = None,
 ) -> None:
-    """Abandon a change whose installation has begun, but that no module has installed yet."""
+    """Abandon a change whose installation has started but that no module has installed yet."""
     from keystead.admin.domain.changes import abandon_change
 
     _request(context, lambda state, peers: abandon_change(state, peers, token, lost or []))
@@ -309,9 +318,9 @@ def abandon(
 @app.command("discard-damaged")
 def discard_damaged(
     context: typer.Context,
-    keys: Annotated[list[str], typer.Argument(help="Customers' keys with damaged records, by id or ARN.")],
+    keys: Annotated[list[str], typer.Argument(help="IDs or ARNs of the customer keys with damaged records.")],
 ) -> None:
-    """Discard the damaged parts of customers' keys, which block rotations; the request shows what is lost."""
+    """Discard the damaged parts of customer keys, which block rotation. The request shows what will be lost."""
     from keystead.admin.domain.changes import discard_change
 
     _request(context, lambda _, peers: discard_change(peers, keys))
@@ -320,15 +329,15 @@ def discard_damaged(
 @app.command("recover")
 def recover(
     context: typer.Context,
-    keep: Annotated[list[str], typer.Argument(help="Members to keep, by name or the first digits of their ids.")],
+    keep: Annotated[list[str], typer.Argument(help="Members to keep, by name or ID prefix.")],
     add: Annotated[
-        list[str] | None, typer.Option(help="A new module: NAME=unix:run/module-3.sock. Can be repeated.")
+        list[str] | None, typer.Option(help="A module to add, such as NAME=unix:run/module-3.sock. Can be repeated.")
     ] = None,
     offline: Annotated[
         list[str] | None, typer.Option(help="A member to keep as a recovery member. Can be repeated.")
     ] = None,
 ) -> None:
-    """Continue with these members alone if too many are lost for a normal change."""
+    """Continue with only the listed members, when too many are lost to install a normal change."""
     from keystead.admin.domain.changes import recover_change
 
     _request(context, lambda state, peers: recover_change(state, peers, keep, add or [], offline or []))

@@ -1,4 +1,4 @@
-"""``keystead host add-service``: one command for each service that a production host can get later."""
+"""``keystead host add-service``: adds an optional service to an existing production host."""
 
 from pathlib import Path
 from typing import Annotated
@@ -16,13 +16,13 @@ app = typer.Typer(name="add-service", help="Set up and start another service on 
 @app.command()
 def storage(
     *,
-    object_store: Annotated[str, typer.Option(metavar="URL", help="The S3-compatible store that keeps the objects.")],
+    object_store: Annotated[str, typer.Option(metavar="URL", help="The S3-compatible store that holds the objects.")],
     object_store_credentials: Annotated[
         Path,
         typer.Option(
             metavar="FILE",
             resolve_path=True,
-            help="File with two lines: the access key id and the secret access key for that store.",
+            help="File with two lines: the access key ID and the secret access key for that store.",
         ),
     ],
     output: Output = None,
@@ -31,7 +31,7 @@ def storage(
     root: Root = Path("/"),
     as_json: AsJson = False,
 ) -> None:
-    """Add the storage service, and write the request that a quorum approves."""
+    """Add the storage service, and write a change request for a quorum to approve."""
     from keystead.admin.domain.requests import RequestOptions
     from keystead.admin.host_services import ServiceOptions, add_service
     from keystead.admin.production_storage import ObjectStoreAccess
@@ -53,7 +53,7 @@ def identity(
     root: Root = Path("/"),
     as_json: AsJson = False,
 ) -> None:
-    """Add the identity service (AWS STS and AWS IAM), and write the request that a quorum approves."""
+    """Add the identity service (AWS STS and AWS IAM), and write a change request for a quorum to approve."""
     from keystead.admin.domain.requests import RequestOptions
     from keystead.admin.host_services import ServiceOptions, add_service
 
@@ -66,7 +66,7 @@ def identity(
 
 @app.command()
 def events(*, root: Root = Path("/"), as_json: AsJson = False) -> None:
-    """Add the event reader, so that accounts can look up who used their keys. Restarts one module after another."""
+    """Add the event reader, so that accounts can look up who used their keys. Restarts the modules one at a time."""
     from keystead.admin.host_services import ServiceOptions, add_service
 
     raise typer.Exit(add_service(ServiceOptions(role=roles.EVENTS, root=root), None, as_json=as_json))
@@ -77,12 +77,12 @@ def fetcher(
     *,
     issuer_host: Annotated[
         list[str],
-        typer.Option(metavar="HOST", help="Fetch keys of identity providers from this host; may be repeated."),
+        typer.Option(metavar="HOST", help="Allow fetching identity provider keys from this host. Can be repeated."),
     ],
     root: Root = Path("/"),
     as_json: AsJson = False,
 ) -> None:
-    """Add the fetcher of identity providers' keys. Restarts the authentication service."""
+    """Add the fetcher, which downloads identity providers' public keys. Restarts the authentication service."""
     from keystead.admin.host_services import ServiceOptions, add_service
 
     service = ServiceOptions(role=roles.FETCHER, root=root, issuer_hosts=tuple(issuer_host))
@@ -96,14 +96,14 @@ def audit(
         list[str],
         typer.Option(
             metavar="DIRECTORY-OR-URL",
-            help="Copy the audit trails to this directory, s3://BUCKET/PREFIX or syslog+tls://HOST; may be repeated.",
+            help="Copy the audit trails to this directory, s3://BUCKET/PREFIX or syslog+tls://HOST. Can be repeated.",
         ),
     ],
     audit_keep: AuditKeep = AUDIT_KEEP,
     root: Root = Path("/"),
     as_json: AsJson = False,
 ) -> None:
-    """Add the archiver of audit trails. Restarts the authentication service, and one module after another."""
+    """Add the audit trail archiver. Restarts the authentication service, and the modules one at a time."""
     from keystead.admin.host_services import ServiceOptions, add_service
 
     service = ServiceOptions(role=roles.AUDIT, root=root, audit_archives=tuple(audit_archive), audit_keep=audit_keep)
@@ -112,7 +112,7 @@ def audit(
 
 @app.command()
 def keystores(*, root: Root = Path("/"), as_json: AsJson = False) -> None:
-    """Add the key store service for /etc/keystead/key-stores.toml. Restarts the roles that use it, one at a time."""
+    """Add the key store service for /etc/keystead/key-stores.toml. Restarts the services that use it, one by one."""
     from keystead.admin.host_services import ServiceOptions, add_service
 
     raise typer.Exit(add_service(ServiceOptions(role=roles.KEY_STORES, root=root), None, as_json=as_json))

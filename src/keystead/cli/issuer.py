@@ -1,4 +1,4 @@
-"""``keystead principal issuer``: the identity providers whose tokens lead to roles."""
+"""``keystead principal issuer``: manages the identity providers whose tokens can be used to assume roles."""
 
 from pathlib import Path
 from typing import Annotated
@@ -9,10 +9,12 @@ from keystead.cli.options import AsJson, Data
 from keystead.host.data_directory import DEFAULT_DATA
 
 Name = Annotated[
-    str, typer.Argument(help="Name of the issuer in trust policies: its URL without https://, or one of your own.")
+    str, typer.Argument(help="Name of the issuer in trust policies: its URL without https://, or a custom name.")
 ]
 
-app = typer.Typer(name="issuer", help="Identity providers whose tokens lead to roles.", no_args_is_help=True)
+app = typer.Typer(
+    name="issuer", help="Manage the identity providers whose tokens can be used to assume roles.", no_args_is_help=True
+)
 
 
 @app.command()
@@ -23,29 +25,31 @@ def put(
         Path | None,
         typer.Option(
             metavar="FILE",
-            help="The issuer's public keys, a JSON Web Key Set.",
-            show_default="fetched: see keystead up --issuer-host",
+            help="The issuer's public keys, as a JSON Web Key Set.",
+            show_default="fetched from the issuer; see keystead up --issuer-host",
         ),
     ] = None,
     audience: Annotated[
         list[str] | None,
-        typer.Option(help="Audience of tokens for this installation, such as its own URL; may be repeated."),
+        typer.Option(help="Token audience to accept, such as this installation's URL. Can be repeated."),
     ] = None,
     accept_aws_tokens: Annotated[
         bool,
         typer.Option(
             "--accept-aws-tokens",
-            help="Also accept tokens for sts.amazonaws.com, though whoever gets one could use it at AWS, too.",
+            help="Also accept tokens for sts.amazonaws.com, although anyone who obtains one can use it at AWS too.",
         ),
     ] = False,
     url: Annotated[
-        str, typer.Option(help="URL that tokens name as their issuer.", show_default="https:// and the name")
+        str, typer.Option(help="Issuer URL (the iss claim) of the tokens.", show_default="https://NAME")
     ] = "",
-    subject_claim: Annotated[str, typer.Option(metavar="CLAIM", help="Claim that says whom a token is about.")] = "sub",
+    subject_claim: Annotated[
+        str, typer.Option(metavar="CLAIM", help="Claim that identifies the token's subject.")
+    ] = "sub",
     data: Data = DEFAULT_DATA,
     as_json: AsJson = False,
 ) -> None:
-    """Register an issuer or replace it, for instance with new keys, and print its ARN for trust policies."""
+    """Register or replace an issuer, for example to update its keys, and print its ARN for trust policies."""
     from keystead.admin.issuers import IssuerOptions, put_issuer
 
     options = IssuerOptions(
@@ -60,7 +64,7 @@ def put(
 
 @app.command()
 def remove(name: Name, *, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
-    """Remove an issuer, and end all sessions that its tokens led to."""
+    """Remove an issuer, and revoke all sessions that were obtained with its tokens."""
     from keystead.admin.issuers import remove_issuer
 
     raise typer.Exit(remove_issuer(data, name, as_json=as_json))
@@ -68,7 +72,7 @@ def remove(name: Name, *, data: Data = DEFAULT_DATA, as_json: AsJson = False) ->
 
 @app.command("list")
 def list_(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
-    """Show all issuers."""
+    """List all issuers."""
     from keystead.admin.issuers import list_issuers
 
     raise typer.Exit(list_issuers(data, as_json=as_json))

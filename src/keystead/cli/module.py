@@ -1,4 +1,4 @@
-"""``keystead module``: adds security modules to a running service on this host, and removes them."""
+"""``keystead module``: adds and removes security modules on this host while Keystead is running."""
 
 from enum import StrEnum
 from pathlib import Path
@@ -11,13 +11,15 @@ from keystead.host.data_directory import DEFAULT_DATA
 
 
 class RootSlotKind(StrEnum):
-    """Kinds of root slot that a module can begin with."""
+    """Where a new module stores its root secret."""
 
     FILE = "file"
     MEMORY = "memory"
 
 
-app = typer.Typer(name="module", help="Add and remove security modules while keystead runs.", no_args_is_help=True)
+app = typer.Typer(
+    name="module", help="Add and remove security modules while Keystead is running.", no_args_is_help=True
+)
 
 
 @app.command()
@@ -27,17 +29,17 @@ def add(
     root_slot: Annotated[
         RootSlotKind | None,
         typer.Option(
-            help="Where its root secret is kept: in a file (default), or only in the memory of other modules."
+            help="Where to store the root secret: in a file (default), or only in the memory of other modules."
         ),
     ] = None,
     device: Annotated[
         Path | None,
         typer.Option(
-            metavar="FILE", help="Hardware security module, TOML, that keeps its root secret instead of a file."
+            metavar="FILE", help="Store the root secret in the hardware security module that this TOML file describes."
         ),
     ] = None,
     fingerprint: Annotated[
-        str | None, typer.Option(help="The fingerprint in its log; without it, you are asked on the terminal.")
+        str | None, typer.Option(help="The fingerprint from the module's log. If omitted, you are asked to confirm it.")
     ] = None,
     output: Output = None,
     expires: Expires = WEEK,

@@ -1,4 +1,4 @@
-"""``keystead objects``: what customers do with stored objects beyond the API of Amazon S3."""
+"""``keystead objects``: operations on stored objects that the Amazon S3 API does not offer."""
 
 from pathlib import Path
 from typing import Annotated
@@ -7,25 +7,27 @@ import typer
 
 from keystead.cli.options import AsJson
 
-app = typer.Typer(name="objects", help="Objects in the storage service.", no_args_is_help=True)
+app = typer.Typer(
+    name="objects", help="Rewrap or decrypt stored objects, and check an object store.", no_args_is_help=True
+)
 
 
 @app.command()
 def rewrap(
     bucket: Annotated[str, typer.Argument(help="The bucket.")],
     *,
-    prefix: Annotated[str, typer.Option(help="Only objects whose names begin with this.")] = "",
+    prefix: Annotated[str, typer.Option(help="Only objects whose names begin with this prefix.")] = "",
     key_id: Annotated[
-        str, typer.Option(help="The KMS key to protect them from now on; by default each keeps its own.")
+        str, typer.Option(help="The KMS key to switch the objects to. Default: each object's current key.")
     ] = "",
     progress: Annotated[
         Path | None,
-        typer.Option(metavar="FILE", help="Write the progress here; the same command continues from it."),
+        typer.Option(metavar="FILE", help="Save progress to this file, so that running the command again resumes."),
     ] = None,
-    rate: Annotated[float | None, typer.Option(min=0.1, help="Objects per second at most.")] = None,
+    rate: Annotated[float | None, typer.Option(min=0.1, help="Maximum number of objects per second.")] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Encrypt the data keys of objects and their versions again, after their KMS key was rotated or replaced."""
+    """Re-encrypt the data keys of objects and their versions, after their KMS key was rotated or replaced."""
     from keystead.admin.rewrapping_objects import rewrap_objects
 
     raise typer.Exit(rewrap_objects(bucket, prefix, key_id, progress, rate, as_json=as_json))
@@ -33,19 +35,21 @@ def rewrap(
 
 @app.command()
 def decrypt(
-    source: Annotated[str, typer.Argument(metavar="s3://BUCKET/KEY", help="The object, as clients name it.")],
+    source: Annotated[
+        str, typer.Argument(metavar="s3://BUCKET/KEY", help="The object's bucket and key, as clients see them.")
+    ],
     target: Annotated[Path, typer.Argument(help="The file to write.")],
     *,
-    object_store: Annotated[str, typer.Option(metavar="URL", help="The object store, or another with a copy of it.")],
+    object_store: Annotated[str, typer.Option(metavar="URL", help="The object store, or a replica of it.")],
     credentials: Annotated[
         Path,
-        typer.Option(metavar="FILE", help="Access key id and secret access key for it, on a line each."),
+        typer.Option(metavar="FILE", help="File with the store's access key ID and secret access key, one per line."),
     ],
-    region: Annotated[str, typer.Option(help="The region that requests to it are signed for.")] = "us-east-1",
-    version_id: Annotated[str, typer.Option(help="A version of the object; by default the newest.")] = "",
+    region: Annotated[str, typer.Option(help="Signing region for requests to the store.")] = "us-east-1",
+    version_id: Annotated[str, typer.Option(help="Version of the object. Default: the newest.")] = "",
     as_json: AsJson = False,
 ) -> None:
-    """Read an object without the storage service, with your own permission to decrypt with its KMS key."""
+    """Download and decrypt an object without the storage service. You need permission to decrypt with its KMS key."""
     from keystead.host.object_store import read_signer, require_packages
 
     require_packages()
@@ -61,12 +65,12 @@ def check_store(
     object_store: Annotated[str, typer.Option(metavar="URL", help="The S3-compatible object store to check.")],
     credentials: Annotated[
         Path,
-        typer.Option(metavar="FILE", help="Its access key id and secret access key, one per line."),
+        typer.Option(metavar="FILE", help="File with the store's access key ID and secret access key, one per line."),
     ],
-    region: Annotated[str, typer.Option(help="The region that requests to it are signed for.")] = "us-east-1",
+    region: Annotated[str, typer.Option(help="Signing region for requests to the store.")] = "us-east-1",
     as_json: AsJson = False,
 ) -> None:
-    """Try what the storage service needs of an object store, in temporary buckets, and report what is safe there."""
+    """Test the object store features that the storage service needs, in temporary buckets. Report what is safe."""
     from keystead.host.object_store import read_signer, require_packages
 
     require_packages()

@@ -1,4 +1,4 @@
-"""``keystead operator``: commands for operators, which work on an offline machine."""
+"""``keystead operator``: commands for operators. They also work on an offline machine."""
 
 from pathlib import Path
 from typing import Annotated
@@ -8,9 +8,11 @@ import typer
 from keystead.cli.options import AsJson, Data, DirectoryOption, DomainOption
 from keystead.host.data_directory import DEFAULT_DATA
 
-RequestFile = Annotated[Path, typer.Argument(help="A request, as keystead domain request writes it.")]
+RequestFile = Annotated[Path, typer.Argument(help="A request file from keystead domain request.")]
 
-app = typer.Typer(name="operator", help="Read, sign and gather requests to change a domain.", no_args_is_help=True)
+app = typer.Typer(
+    name="operator", help="Review and sign domain change requests, and collect signatures.", no_args_is_help=True
+)
 
 
 @app.command()
@@ -22,7 +24,7 @@ def show(
     domain: DomainOption = None,
     as_json: AsJson = False,
 ) -> None:
-    """Show exactly what a request changes, from the same bytes that are signed."""
+    """Show exactly what a request changes, decoded from the same bytes that operators sign."""
     from keystead.admin.domain.documents import DomainSource
     from keystead.admin.operator import show_request
 
@@ -36,14 +38,15 @@ def sign(
     *,
     key: Annotated[Path | None, typer.Option(help="OpenSSH private key file without a passphrase.")] = None,
     agent: Annotated[
-        Path | None, typer.Option(help="Public key file (.pub) of a key in ssh-agent: with a passphrase, or FIDO.")
+        Path | None,
+        typer.Option(help="Public key file (.pub) of a key in ssh-agent, such as a passphrase or FIDO key."),
     ] = None,
     output: Annotated[
-        Path | None, typer.Option("--output", "-o", help="File for the signature; by default REQUEST.sig.")
+        Path | None, typer.Option("--output", "-o", help="File for the signature. Default: REQUEST.sig.")
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Sign a request, as ssh-keygen -Y sign -n keystead.change-request.v1 does."""
+    """Sign a request. Equivalent to ssh-keygen -Y sign -n keystead.change-request.v1."""
     from keystead.admin.operator import sign_request
 
     raise typer.Exit(sign_request(request, key, agent, output, as_json=as_json))
@@ -52,17 +55,17 @@ def sign(
 @app.command()
 def gather(
     request: RequestFile,
-    signatures: Annotated[list[Path], typer.Argument(help="Signatures of the request (.sig).")],
+    signatures: Annotated[list[Path], typer.Argument(help="Signature files (.sig) for the request.")],
     *,
     data: Data = DEFAULT_DATA,
     domain_directory: DirectoryOption = None,
     domain: DomainOption = None,
     output: Annotated[
-        Path | None, typer.Option("--output", "-o", help="File for the approved request; by default REQUEST.approved.")
+        Path | None, typer.Option("--output", "-o", help="File for the approved request. Default: REQUEST.approved.")
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Combine signatures into an approved request; exit status 6 until they are a quorum."""
+    """Combine signatures into an approved request. Exits with 6 if they do not form a quorum yet."""
     from keystead.admin.domain.documents import DomainSource
     from keystead.admin.operator import gather_signatures
 
@@ -77,7 +80,7 @@ def keygen(
     comment: Annotated[str, typer.Option(help="Comment in the key file.")] = "keystead operator",
     as_json: AsJson = False,
 ) -> None:
-    """Create an Ed25519 key without a passphrase, for a machine; people use ssh-keygen."""
+    """Create an Ed25519 key without a passphrase, for automation. People should use ssh-keygen instead."""
     from keystead.admin.operator import generate_key
 
     raise typer.Exit(generate_key(key, comment, as_json=as_json))

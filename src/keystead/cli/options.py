@@ -1,4 +1,4 @@
-"""Options that commands of several groups take."""
+"""Options that several command groups share."""
 
 import os
 from pathlib import Path
@@ -13,7 +13,7 @@ WEEK: Final = "7d"
 
 
 def _of_this_host(context: typer.Context, data: Path) -> Path:
-    """Return the data directory: if none is named and there is none here, that of the production host."""
+    """Fall back to the production data directory if none was specified and the default one does not exist."""
     source = context.get_parameter_source("data")
     is_chosen = source is None or source.name != "DEFAULT"
     # Path.exists would raise if this user may not search the working directory, as after runuser in root's home.
@@ -33,11 +33,11 @@ Data = Annotated[
 NewData = Annotated[Path, typer.Option("--data", envvar="KEYSTEAD_DATA", help="The data directory.")]
 DirectoryOption = Annotated[
     Path | None,
-    typer.Option("--domain-directory", help="Copy of the domain's public documents, instead of --data."),
+    typer.Option("--domain-directory", help="Use this copy of the domain's public documents instead of --data."),
 ]
 DomainOption = Annotated[
     str | None,
-    typer.Option("--domain", help="Id of the domain, hexadecimal; needed with --domain-directory."),
+    typer.Option("--domain", help="Domain ID in hexadecimal. Required with --domain-directory."),
 ]
 AsJson = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 Devices = Annotated[
@@ -45,18 +45,19 @@ Devices = Annotated[
     typer.Option(
         "--device",
         metavar="FILE",
-        help="Keep the module's keys in the hardware security module that this file names; repeat it for each module.",
-        show_default="keys are in files",
+        help="Store a module's keys in the hardware security module that this file describes. Repeat per module.",
+        show_default="keys are stored in files",
     ),
 ]
 Fingerprint = Annotated[
-    str | None, typer.Option(help="The fingerprint that was printed where the file was made; any other is refused.")
+    str | None,
+    typer.Option(help="Expected fingerprint, as printed where the file was created. A mismatch is rejected."),
 ]
 Output = Annotated[Path | None, typer.Option("--output", "-o", help="The file to write the request to.")]
 Expires = Annotated[str, typer.Option(help="How long the request is valid, such as 12h or 7d.")]
 SignWith = Annotated[
     list[Path] | None,
     typer.Option(
-        "--sign-with", help="Sign with this operator's key file, and install the change at once. Can be repeated."
+        "--sign-with", help="Sign with this operator's key file, and install the change immediately. Can be repeated."
     ),
 ]

@@ -20,34 +20,38 @@ def _group() -> None:
 @app.command()
 def explain(  # noqa: PLR0913, options of a command
     context: typer.Context,
-    policy: Annotated[Path, typer.Argument(help="The key policy, JSON.")],
+    policy: Annotated[Path, typer.Argument(help="File with the key policy (JSON).")],
     *,
-    principal: Annotated[str, typer.Option(help="ARN of the caller; with --data, as it is registered there.")],
+    principal: Annotated[str, typer.Option(help="ARN of the caller. With --data, it must be registered there.")],
     action: Annotated[str, typer.Option(help="The action, such as kms:Decrypt.")],
-    key: Annotated[str, typer.Option(help="ARN of the key.", show_default="one of account 000000000000")] = DEFAULT_KEY,
-    role: Annotated[str | None, typer.Option(help="ARN of the role behind a session.")] = None,
+    key: Annotated[
+        str, typer.Option(help="ARN of the key.", show_default="a key in account 000000000000")
+    ] = DEFAULT_KEY,
+    role: Annotated[str | None, typer.Option(help="ARN of the role, if the caller is a role session.")] = None,
     data: Annotated[
         Path | None,
         typer.Option(
-            envvar="KEYSTEAD_DATA", help="Data directory with the policies and tags of the principal, if it is there."
+            envvar="KEYSTEAD_DATA", help="Data directory from which to load the principal's policies and tags."
         ),
     ] = None,
-    grants: Annotated[Path | None, typer.Option(help="The key's grants, as aws kms list-grants prints them.")] = None,
+    grants: Annotated[
+        Path | None, typer.Option(help="File with the key's grants, as printed by aws kms list-grants.")
+    ] = None,
     identity_policy: Annotated[
-        list[Path] | None, typer.Option(help="An identity policy of the caller; may be repeated.")
+        list[Path] | None, typer.Option(help="An identity policy of the caller. Can be repeated.")
     ] = None,
     account_policy: Annotated[
-        list[Path] | None, typer.Option(help="A policy on the caller's account; may be repeated.")
+        list[Path] | None, typer.Option(help="A policy on the caller's account. Can be repeated.")
     ] = None,
     condition: Annotated[
-        list[str] | None, typer.Option(help="A condition key of the request, NAME=VALUE; may be repeated.")
+        list[str] | None, typer.Option(help="A condition key of the request, NAME=VALUE. Can be repeated.")
     ] = None,
     encryption_context: Annotated[
-        list[str] | None, typer.Option(help="An entry of the encryption context, NAME=VALUE; may be repeated.")
+        list[str] | None, typer.Option(help="An entry of the encryption context, NAME=VALUE. Can be repeated.")
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Explain why a request would be allowed or denied; exit status 0 if it is allowed, 3 if it is denied."""
+    """Explain why a request would be allowed or denied. Exits with 0 if it is allowed, and 3 if it is denied."""
     from keystead.admin.policy import ExplainOptions, explain_request
 
     source = context.get_parameter_source("data")

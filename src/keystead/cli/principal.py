@@ -1,4 +1,4 @@
-"""``keystead principal``: accounts, users and roles, and their credentials."""
+"""``keystead principal``: manages accounts, users, roles and their credentials."""
 
 from enum import StrEnum
 from pathlib import Path
@@ -14,7 +14,7 @@ HOUR: Final = 3_600
 
 
 class Purpose(StrEnum):
-    """What a key encrypts that can be replaced; those of ``core.identities.sealing_keys``, which takes time to load."""
+    """What a replaceable key encrypts. Duplicated from ``core.identities.sealing_keys``, which is slow to import."""
 
     REGISTER = "register"
     SESSIONS = "sessions"
@@ -40,12 +40,12 @@ Policies = Annotated[
     list[Path] | None,
     typer.Option(
         "--policy",
-        help="File with an identity policy, JSON; for root, it applies to the whole account. May be repeated.",
+        help="File with an identity policy (JSON). For root, it applies to the whole account. Can be repeated.",
     ),
 ]
-Tags = Annotated[list[str] | None, typer.Option("--tag", metavar="KEY=VALUE", help="A tag; may be repeated.")]
+Tags = Annotated[list[str] | None, typer.Option("--tag", metavar="KEY=VALUE", help="A tag. Can be repeated.")]
 
-app = typer.Typer(name="principal", help="Accounts, users, roles and their credentials.", no_args_is_help=True)
+app = typer.Typer(name="principal", help="Manage accounts, users, roles and their credentials.", no_args_is_help=True)
 app.add_typer(issuer.app)
 
 
@@ -54,29 +54,33 @@ def put(  # noqa: PLR0913, options of a command
     name: Name,
     *,
     policy: Policies = None,
-    boundary: Annotated[Path | None, typer.Option(help="File with a permissions boundary, JSON.")] = None,
+    boundary: Annotated[Path | None, typer.Option(help="File with a permissions boundary (JSON).")] = None,
     tag: Tags = None,
     default_key: Annotated[
         str,
         typer.Option(
             metavar="KEY",
-            help="Id, alias or ARN of the key for requests that name none; for root, it applies to the whole account.",
+            help="Key (ID, alias or ARN) for requests that specify none. For root, it applies to the whole account.",
         ),
     ] = "",
     trust: Annotated[
         Path | None,
-        typer.Option(help="File with a role's trust policy, JSON. Without one, only this host opens sessions of it."),
+        typer.Option(
+            help="File with a role's trust policy (JSON). Without one, only this host can create its sessions."
+        ),
     ] = None,
     longest: Annotated[
-        int, typer.Option(metavar="SECONDS", help="Maximum lifetime of sessions that others obtain of a role.")
+        int, typer.Option(metavar="SECONDS", help="Maximum session duration for callers who assume the role.")
     ] = HOUR,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before removing what the options leave out.")] = False,
+    yes: Annotated[
+        bool, typer.Option("--yes", help="Remove omitted settings without asking for confirmation.")
+    ] = False,
     data: Data = DEFAULT_DATA,
     as_json: AsJson = False,
 ) -> None:
-    """Create a user, a role or an account's root user, or replace all that is attached to it except access keys.
+    """Create a user, role or root user, or replace all of its settings except its access keys.
 
-    Prints what it removes, and asks first on a terminal. To change single fields, use update.
+    Prints the settings that will be removed and, on a terminal, asks first. To change individual settings, use update.
     """
     from keystead.admin.principal import Attachments
     from keystead.admin.principal_update import put_principal
@@ -97,32 +101,33 @@ def update(  # noqa: PLR0913, options of a command
     name: Name,
     *,
     policy: Annotated[
-        list[Path] | None, typer.Option(help="File with a policy that replaces all inline policies; may be repeated.")
+        list[Path] | None, typer.Option(help="File with a policy that replaces all inline policies. Can be repeated.")
     ] = None,
     add_policy: Annotated[
-        list[Path] | None, typer.Option(help="File with a policy to add to the others; may be repeated.")
+        list[Path] | None, typer.Option(help="File with a policy to add to the others. Can be repeated.")
     ] = None,
-    boundary: Annotated[Path | None, typer.Option(help="File with a permissions boundary, JSON.")] = None,
+    boundary: Annotated[Path | None, typer.Option(help="File with a permissions boundary (JSON).")] = None,
     tag: Annotated[
-        list[str] | None, typer.Option(metavar="KEY=VALUE", help="A tag to add or change; may be repeated.")
+        list[str] | None, typer.Option(metavar="KEY=VALUE", help="A tag to add or change. Can be repeated.")
     ] = None,
     remove_tag: Annotated[
-        list[str] | None, typer.Option(metavar="KEY", help="A tag to remove; may be repeated.")
+        list[str] | None, typer.Option(metavar="KEY", help="A tag to remove. Can be repeated.")
     ] = None,
     default_key: Annotated[
-        str | None, typer.Option(metavar="KEY", help="Id, alias or ARN of the key for requests that name none.")
+        str | None, typer.Option(metavar="KEY", help="Key (ID, alias or ARN) for requests that specify none.")
     ] = None,
-    trust: Annotated[Path | None, typer.Option(help="File with a role's trust policy, JSON.")] = None,
+    trust: Annotated[Path | None, typer.Option(help="File with a role's trust policy (JSON).")] = None,
     longest: Annotated[
-        int | None, typer.Option(metavar="SECONDS", help="Maximum lifetime of sessions that others obtain of a role.")
+        int | None, typer.Option(metavar="SECONDS", help="Maximum session duration for callers who assume the role.")
     ] = None,
     remove: Annotated[
-        list[RemovableField] | None, typer.Option(help="What to remove, before other options apply; may be repeated.")
+        list[RemovableField] | None,
+        typer.Option(help="A setting to remove before the other options apply. Can be repeated."),
     ] = None,
     data: Data = DEFAULT_DATA,
     as_json: AsJson = False,
 ) -> None:
-    """Change what the options name of a user, a role or an account's root user, and keep everything else."""
+    """Change the specified settings of a user, role or root user, and keep all others."""
     from keystead.admin.principal_update import PrincipalUpdate, update_principal
 
     options = PrincipalUpdate(
@@ -145,7 +150,9 @@ def key(
     *,
     public: Annotated[
         str,
-        typer.Option(metavar="TEXT", help="Register the public half of one that its owner made with keystead signer."),
+        typer.Option(
+            metavar="TEXT", help="Instead, register the public key that its owner created with keystead signer."
+        ),
     ] = "",
     data: Data = DEFAULT_DATA,
     as_json: AsJson = False,
@@ -165,14 +172,14 @@ def session(
     session_name: Annotated[str, typer.Option("--name", help="Name of the session, for roles.")] = "",
     duration: Annotated[int, typer.Option(metavar="SECONDS", help="Lifetime of the session.")] = HOUR,
     second_factor: Annotated[
-        bool, typer.Option("--mfa", help="Declare that the user has just presented a second factor.")
+        bool, typer.Option("--mfa", help="Declare that the user has just passed multi-factor authentication.")
     ] = False,
     policy: Policies = None,
     tag: Tags = None,
     data: Data = DEFAULT_DATA,
     as_json: AsJson = False,
 ) -> None:
-    """Open a session and print temporary credentials; with --json for the credential_process of AWS clients."""
+    """Create a session and print its temporary credentials. Use --json for AWS credential_process."""
     from keystead.admin.principal import Attachments, SessionOptions, open_session
 
     options = SessionOptions(
@@ -190,18 +197,21 @@ def end_sessions(
         str,
         typer.Argument(
             metavar="NAME|ORIGIN",
-            help="Whose sessions: user/NAME, role/NAME, root or an ARN. Or what they came from: the id of an access "
-            "key, or ISSUER|SUBJECT of a web identity; ISSUER| for all of that issuer.",
+            help="The principal (user/NAME, role/NAME, root or an ARN), or the origin of the sessions: an access key "
+            "ID, a web identity's ISSUER|SUBJECT, or ISSUER| for all subjects of an issuer.",
         ),
     ],
     *,
     before: Annotated[
-        str, typer.Option(metavar="TIME", help="Only those that began before, such as 2027-01-31T12:00Z. Default: now.")
+        str,
+        typer.Option(
+            metavar="TIME", help="Only sessions created before this time, such as 2027-01-31T12:00Z. Default: now."
+        ),
     ] = "",
     data: Data = DEFAULT_DATA,
     as_json: AsJson = False,
 ) -> None:
-    """End sessions on all hosts, with all that were obtained by them."""
+    """Revoke sessions on all hosts, including any sessions that were obtained with them."""
     from keystead.admin.ending_sessions import end_sessions as end
 
     raise typer.Exit(end(data, name, before, as_json=as_json))
@@ -209,7 +219,7 @@ def end_sessions(
 
 @app.command()
 def revoke(
-    access_key_id: Annotated[str, typer.Argument(help="The id of a long-term access key.")],
+    access_key_id: Annotated[str, typer.Argument(help="The ID of a long-term access key.")],
     *,
     data: Data = DEFAULT_DATA,
     as_json: AsJson = False,
@@ -230,7 +240,7 @@ def remove(name: Name, *, data: Data = DEFAULT_DATA, as_json: AsJson = False) ->
 
 @app.command("list")
 def list_(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
-    """Show all principals with their access keys, tags and policies."""
+    """List all principals with their access keys, tags and policies."""
     from keystead.admin.principal import list_principals
 
     raise typer.Exit(list_principals(data, as_json=as_json))
@@ -238,7 +248,7 @@ def list_(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
 
 @app.command()
 def check(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
-    """List what no request can match in policies; exit status 6 if there is any.
+    """List the parts of policies that no request can ever match. Exits with 6 if there are any.
 
     Also lists statements that versions before 0.4 evaluated differently. These do not affect the exit status.
     """
@@ -252,15 +262,15 @@ def replace_keys(
     *,
     only: Annotated[
         list[Purpose] | None,
-        typer.Option(help="What to replace a key for; may be repeated. By default for all."),
+        typer.Option(help="Replace only the key for this purpose. Can be repeated. Default: all keys."),
     ] = None,
     end_sessions: Annotated[
-        bool, typer.Option("--end-sessions", help="End all sessions, because somebody else may have the former keys.")
+        bool, typer.Option("--end-sessions", help="Also revoke all sessions, because the old keys may be compromised.")
     ] = False,
     data: Data = DEFAULT_DATA,
     as_json: AsJson = False,
 ) -> None:
-    """Replace the keys that encrypt principals, sessions, key stores and the records of buckets, on all hosts."""
+    """Replace the keys that encrypt principals, sessions, key stores and bucket records, on all hosts."""
     from keystead.admin.register_keys import replace_keys
 
     raise typer.Exit(replace_keys(data, only or (), end_sessions=end_sessions, as_json=as_json))
@@ -273,7 +283,7 @@ def reinstate(
     data: Data = DEFAULT_DATA,
     as_json: AsJson = False,
 ) -> None:
-    """Go back to older principals on all hosts. Access keys that were revoked since are valid again."""
+    """Roll principals back to an older copy, on all hosts. Access keys revoked since then become valid again."""
     from keystead.admin.register_keys import reinstate_register
 
     raise typer.Exit(reinstate_register(data, source, as_json=as_json))

@@ -1,4 +1,4 @@
-"""``keystead recovery``: the offline member of the domain, for when all others are lost."""
+"""``keystead recovery``: manages the offline recovery member, which is used when all other members are lost."""
 
 from pathlib import Path
 from typing import Annotated
@@ -8,17 +8,15 @@ import typer
 from keystead.cli.options import WEEK, AsJson, Data, DirectoryOption, DomainOption, Expires, Output
 from keystead.host.data_directory import DEFAULT_DATA
 
-MediumArgument = Annotated[
-    Path, typer.Argument(help="The recovery member's own directory, such as one on a removable medium.")
-]
+MediumArgument = Annotated[Path, typer.Argument(help="The recovery member's directory, for example on a USB drive.")]
 PassphraseFile = Annotated[
-    Path | None, typer.Option(help="File with the member's passphrase; without it, you are asked on the terminal.")
+    Path | None, typer.Option(help="File with the member's passphrase. If omitted, you are prompted for it.")
 ]
-StatementFile = Annotated[Path, typer.Option("--output", "-o", help="File for the member's answer.")]
+StatementFile = Annotated[Path, typer.Option("--output", "-o", help="File to write the member's response to.")]
 
 app = typer.Typer(
     name="recovery",
-    help="The recovery member, which is kept offline until all others are lost.",
+    help="Create and use an offline recovery member, in case all other modules are lost.",
     no_args_is_help=True,
 )
 
@@ -34,7 +32,7 @@ def make(
     output: StatementFile = Path("recovery.identity"),
     as_json: AsJson = False,
 ) -> None:
-    """Create a recovery member, protected by a passphrase, and write its identity."""
+    """Create a passphrase-protected recovery member, and write its public identity to a file."""
     from keystead.admin.domain.documents import DomainSource
     from keystead.admin.recovery.commands import Medium, make_member
 
@@ -53,7 +51,7 @@ def offer(
     output: StatementFile = Path("recovery.offer"),
     as_json: AsJson = False,
 ) -> None:
-    """Write the member's next sealing key, to renew it after a domain key was dropped."""
+    """Write the member's next public sealing key, to renew the member after a domain key was dropped."""
     from keystead.admin.domain.documents import DomainSource
     from keystead.admin.recovery.commands import Medium, write_offer
 
@@ -72,7 +70,7 @@ def attest(
     output: StatementFile = Path("recovery.destruction"),
     as_json: AsJson = False,
 ) -> None:
-    """Destroy the member's renewed sealing keys, or the last one of a removed member, and write proof."""
+    """Destroy the member's old sealing keys, or all of them if it was removed, and write a signed confirmation."""
     from keystead.admin.domain.documents import DomainSource
     from keystead.admin.recovery.commands import Medium, write_attestation
 
@@ -92,7 +90,7 @@ def begin(
     expires: Expires = WEEK,
     as_json: AsJson = False,
 ) -> None:
-    """Create new security modules on a restored directory, and write the request to continue with them."""
+    """Create new security modules in a restored data directory, and write the request that adds them."""
     from keystead.admin.domain.requests import RequestOptions
     from keystead.admin.recovery.commands import begin_recovery
 
@@ -102,14 +100,14 @@ def begin(
 
 @app.command()
 def finish(
-    approved: Annotated[Path, typer.Argument(help="The approved request, as keystead operator gather writes it.")],
+    approved: Annotated[Path, typer.Argument(help="The approved request from keystead operator gather.")],
     medium: MediumArgument,
     *,
     data: Data = DEFAULT_DATA,
     passphrase_file: PassphraseFile = None,
     as_json: AsJson = False,
 ) -> None:
-    """Hand the domain's keys from the recovery member to the new modules, which start with keystead up."""
+    """Transfer the domain keys from the recovery member to the new modules. Then start them with keystead up."""
     from keystead.admin.recovery.commands import Medium, finish_recovery
 
     raise typer.Exit(finish_recovery(data, approved, Medium(medium, passphrase_file), as_json=as_json))

@@ -1,4 +1,4 @@
-"""``keystead repository``: moves the database with the keys, and recovers changes that it has lost."""
+"""``keystead repository``: moves the key database, and recovers changes that it has lost."""
 
 from pathlib import Path
 from typing import Annotated
@@ -8,7 +8,9 @@ import typer
 from keystead.cli.options import AsJson, Data
 from keystead.host.data_directory import DEFAULT_DATA
 
-app = typer.Typer(name="repository", help="Manage the database with the keys.", no_args_is_help=True)
+app = typer.Typer(
+    name="repository", help="Move the key database, or recover changes that it has lost.", no_args_is_help=True
+)
 
 
 @app.command()
@@ -37,12 +39,12 @@ def recover(
     *,
     copy: Annotated[
         Path | None,
-        typer.Option("--from", metavar="FILE", help="Also use this copy of the journal, such as a removed host's."),
+        typer.Option("--from", metavar="FILE", help="Also use this journal copy, such as one from a removed host."),
     ] = None,
     data: Data = DEFAULT_DATA,
     as_json: AsJson = False,
 ) -> None:
-    """Put lost changes back into the database, from the hosts' copies of the change journal."""
+    """Restore lost changes to the database from the hosts' copies of the change journal."""
     from keystead.admin.lost_changes import recover as recover_changes
 
     raise typer.Exit(recover_changes(data, copy, as_json=as_json))
@@ -55,7 +57,7 @@ def accept_loss(
     data: Data = DEFAULT_DATA,
     as_json: AsJson = False,
 ) -> None:
-    """Give up the changes that the database has lost, and resume service without them."""
+    """Accept that the lost changes are gone, and resume service without them."""
     from keystead.admin.lost_changes import accept_loss as accept
 
     raise typer.Exit(accept(data, yes=yes, as_json=as_json))

@@ -1,4 +1,4 @@
-"""``keystead rotation``: re-encrypts everything under a fresh domain key."""
+"""``keystead rotation``: re-encrypts all keys under a new domain key."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -11,18 +11,18 @@ from keystead.host.data_directory import DEFAULT_DATA
 
 Key = Annotated[
     Path | None,
-    typer.Option(help="Key file of the operator; by default that of the first operator in the data directory."),
+    typer.Option(help="The operator's key file. Default: the first operator's key in the data directory."),
 ]
 ORDERS: Final = (
     ("begin", "Add a domain key, and rewrap everything under it while keys stay in use."),
     ("pause", "Stop rewrapping until the rotation is resumed."),
     ("resume", "Continue after a pause."),
-    ("abort", "Stop the rotation; what is already rewrapped stays under the new domain key."),
-    ("waive-backup", "Allow former domain keys to be dropped without a newer backup."),
+    ("abort", "Stop the rotation. Keys that are already rewrapped stay under the new domain key."),
+    ("waive-backup", "Allow the old domain keys to be dropped without a newer backup."),
 )
-"""Commands without arguments of their own, each with its help."""
+"""Name and help text of each command that has no arguments of its own."""
 
-app = typer.Typer(name="rotation", help="Rotation of domain keys, without a pause.", no_args_is_help=True)
+app = typer.Typer(name="rotation", help="Rotate domain keys without downtime.", no_args_is_help=True)
 
 
 @app.command()
@@ -30,9 +30,9 @@ def status(
     *,
     data: Data = DEFAULT_DATA,
     as_json: AsJson = False,
-    follow: Annotated[bool, typer.Option("--follow", help="Show progress until nothing is left.")] = False,
+    follow: Annotated[bool, typer.Option("--follow", help="Show progress until rewrapping is finished.")] = False,
 ) -> None:
-    """Show stage, progress, rate and time left; exit status 6 while it is paused or blocked."""
+    """Show the stage, progress, rate and remaining time. Exits with 6 while the rotation is paused or blocked."""
     from keystead.admin.rotation import show_rotation
 
     raise typer.Exit(show_rotation(data, as_json=as_json, follow=follow))
@@ -53,12 +53,12 @@ def throttle(
 
 
 def _order(name: str) -> Callable[..., None]:
-    def order(*, data: Data = DEFAULT_DATA, key: Key = None, as_json: AsJson = False) -> None:
+    def command(*, data: Data = DEFAULT_DATA, key: Key = None, as_json: AsJson = False) -> None:
         from keystead.admin.rotation import control_rotation
 
         raise typer.Exit(control_rotation(data, name, key, 0, as_json=as_json))
 
-    return order
+    return command
 
 
 for _name, _help in ORDERS:

@@ -8,23 +8,23 @@ import typer
 from keystead.cli.options import AsJson, Data, DirectoryOption, DomainOption
 from keystead.host.data_directory import DEFAULT_DATA
 
-app = typer.Typer(name="shred", help="Receipts for shredded keys.", no_args_is_help=True)
+app = typer.Typer(name="shred", help="Create and verify receipts for shredded keys.", no_args_is_help=True)
 
 
 @app.command()
 def receipt(
-    key_id: Annotated[str, typer.Argument(help="The key's id.")],
+    key_id: Annotated[str, typer.Argument(help="ID of the shredded key.")],
     *,
     data: Data = DEFAULT_DATA,
     key: Annotated[
-        Path | None, typer.Option(help="Key file of an operator with the permission govern or carry.")
+        Path | None, typer.Option(help="Key file of an operator with the govern or carry permission.")
     ] = None,
     output: Annotated[
-        Path | None, typer.Option("--output", "-o", help="File for the receipt; by default KEY_ID.receipt.")
+        Path | None, typer.Option("--output", "-o", help="File for the receipt. Default: KEY_ID.receipt.")
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Have every active member sign a receipt. The key's domain key must have been dropped."""
+    """Create a receipt signed by every active member. The key's domain key must have been dropped."""
     from keystead.admin.shred import gather_receipt
 
     raise typer.Exit(gather_receipt(data, key_id, key, output, as_json=as_json))
@@ -32,14 +32,14 @@ def receipt(
 
 @app.command()
 def verify(
-    receipt: Annotated[Path, typer.Argument(help="A receipt, as keystead shred receipt writes it.")],
+    receipt: Annotated[Path, typer.Argument(help="A receipt file from keystead shred receipt.")],
     *,
     data: Data = DEFAULT_DATA,
     domain_directory: DirectoryOption = None,
     domain: DomainOption = None,
     as_json: AsJson = False,
 ) -> None:
-    """Verify a receipt with the domain's public documents; no service needs to run."""
+    """Verify a receipt against the domain's public documents. Keystead does not need to be running."""
     from keystead.admin.domain.documents import DomainSource
     from keystead.admin.shred import verify_receipt
 

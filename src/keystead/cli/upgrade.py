@@ -1,4 +1,4 @@
-"""``keystead upgrade``: how far an upgrade is, and its end."""
+"""``keystead upgrade``: upgrades a host, and shows, finishes or undoes an upgrade."""
 
 from typing import Annotated
 
@@ -7,12 +7,12 @@ import typer
 from keystead.cli.options import AsJson, Data
 from keystead.host.data_directory import DEFAULT_DATA
 
-app = typer.Typer(name="upgrade", help="Upgrades without a pause, and the way back.", no_args_is_help=True)
+app = typer.Typer(name="upgrade", help="Upgrade without downtime, or roll an upgrade back.", no_args_is_help=True)
 
 
 @app.command()
 def status(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
-    """Show which older version can still be started; exit status 6 until the upgrade is finished."""
+    """Show which older version you can still roll back to. Exits with 6 until the upgrade is finished."""
     from keystead.admin.upgrade import show_upgrade
 
     raise typer.Exit(show_upgrade(data, as_json=as_json))
@@ -21,10 +21,10 @@ def status(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
 @app.command()
 def host(
     *,
-    back: Annotated[bool, typer.Option("--back", help="Return to the version before.")] = False,
+    back: Annotated[bool, typer.Option("--back", help="Roll back to the previous version.")] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Have the units of this host run this version, one role after the other, while keys stay usable."""
+    """Switch this host's systemd units to this version, one service at a time, while keys stay usable."""
     from keystead.admin.host_upgrade import upgrade_host
 
     raise typer.Exit(upgrade_host(back=back, as_json=as_json))
@@ -34,10 +34,10 @@ def host(
 def finish(
     *,
     data: Data = DEFAULT_DATA,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask whether to close the way back.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Allow new forms of data, which older versions cannot read: this closes the way back to them."""
+    """Enable new data formats, which older versions cannot read. You cannot roll back afterwards."""
     from keystead.admin.upgrade import finish_upgrade
 
     raise typer.Exit(finish_upgrade(data, yes=yes, as_json=as_json))
@@ -45,7 +45,7 @@ def finish(
 
 @app.command()
 def undo(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
-    """Remove what this version added to the database, before or after the older one is started again."""
+    """Remove this version's additions to the database. Run it before or after starting the older version again."""
     from keystead.admin.upgrade import undo_upgrade
 
     raise typer.Exit(undo_upgrade(data, as_json=as_json))

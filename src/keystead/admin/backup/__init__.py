@@ -1,1 +1,1 @@
-"""Backups of a whole installation, taken while it runs."""
+"""Full and continuous backups of an installation, taken while it is running, and their restoration."""

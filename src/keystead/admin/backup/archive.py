@@ -16,15 +16,15 @@ MANIFEST: Final = "manifest.json"
 FORMAT: Final = 1
 _FILE_MODE: Final = 0o600
 _LARGEST_MANIFEST: Final = 16 * 1024 * 1024
-"""Bytes; the limit for all headers."""
+"""Also limits every tar header."""
 _PIECE: Final = 1024 * 1024
 
 
 class _BoundedReader(io.BufferedReader):
-    """Reads at most as much as a header may have, since tarfile would trust any length that a header claims."""
+    """A reader that limits the size of each read, because tarfile trusts any length that a header claims."""
 
     def read(self, size: int | None = -1) -> bytes:
-        """Read; raises ValueError above the limit."""
+        """Read up to ``size`` bytes; raises ValueError if that exceeds the limit or the read fails."""
         if size is None or not 0 <= size <= _LARGEST_MANIFEST:
             raise ValueError("a header is too long")
         try:
@@ -34,7 +34,7 @@ class _BoundedReader(io.BufferedReader):
 
 
 class Content(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A file in a backup."""
+    """Path, size and digest of one file in a backup."""
 
     path: str
     size: int
@@ -46,7 +46,7 @@ class Manifest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     format: int
     id: str
-    """Random, hexadecimal."""
+    """A random ID, in hexadecimal."""
     taken: int
     """Start of the backup, in milliseconds since the Unix epoch; it contains everything written before."""
     domain: str
@@ -54,12 +54,12 @@ class Manifest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     version: int
     """Version of the domain."""
     domain_keys: list[str]
-    """Hexadecimal ids of the domain keys that its records need.
+    """Hexadecimal IDs of the domain keys that the backup's key records need.
 
-    Older backups also list keys that only shredded records need, so the list is computed again from the records.
+    Older backups also list keys that only shredded records need, so readers recompute the list from the records.
     """
     root_slots: bool
-    """Whether it contains the root slots of the modules."""
+    """Whether the backup contains the modules' root slots."""
     files: list[Content]
 
 
@@ -110,15 +110,15 @@ def _unpacked(opened: tarfile.TarFile, directory: Path) -> Manifest:
         if member is None or (member.name, member.size, member.isreg()) != (entry.path, entry.size, True):
             raise ValueError(f"{entry.path} is missing")
         if member.issparse():
-            raise ValueError(f"{entry.path} would take more room than it has here")
+            raise ValueError(f"{entry.path} is a sparse file, which could expand beyond its size in the archive")
         path = PurePosixPath(entry.path)
         if path.is_absolute() or ".." in path.parts:
-            raise ValueError("a path leads out of it")
+            raise ValueError("it contains a path that points outside the target directory")
         content = opened.extractfile(member)
         if content is None or _copied(content, directory / path) != entry.sha256:
             raise ValueError(f"{entry.path} was changed")
     if next(members, None) is not None:
-        raise ValueError("it holds more than it says")
+        raise ValueError("it contains files that its manifest does not list")
     return manifest
 
 
@@ -129,7 +129,7 @@ def _manifest(opened: tarfile.TarFile, members: Iterator[tarfile.TarInfo]) -> Ma
     content = opened.extractfile(first)
     manifest = msgspec.json.decode(b"" if content is None else content.read(), type=Manifest)
     if manifest.format != FORMAT:
-        raise ValueError(f"format {manifest.format} is unknown here")
+        raise ValueError(f"this version does not support backup format {manifest.format}")
     return manifest
 
 

@@ -34,11 +34,10 @@ from keystead.services.coordinator.continuous_backup import state_files
 
 _PUBLIC: Final = 0o644
 _NAME: Final = "keystead-%Y%m%dT%H%M%SZ.backup"
-"""Name of a backup in a folder of backups, by its time."""
+"""``strftime`` format for the name of a backup that is written to a directory."""
 _NAMED: Final = "keystead-[0-9]*T[0-9]*Z.backup"
-"""Pattern of such names."""
 _MOST_NAMED: Final = 100
-"""Lost keys that are listed; the others are counted."""
+"""Further lost keys are only counted."""
 _LOST_KEYS: Final = """
     SELECT 'key ' || key_id FROM main.keys WHERE key_id NOT IN (SELECT key_id FROM backup.keys)
     UNION
@@ -50,29 +49,30 @@ _LOST_KEYS: Final = """
 """
 """Compares ids and versions only: a rewrap under another domain key changes the stored bytes, but not the key."""
 _SLOTS = (
-    "it has no root slots: copy the root-slot files of each module beside its module.sealed before you start, or if "
-    "they are lost, recover with a recovery member: keystead recovery begin"
+    "the backup has no root slots: before you start, copy each module's root-slot files next to its module.sealed, or "
+    "if they are lost, use a recovery member: keystead recovery begin"
 )
 _ACTS = (
-    "it contains unencrypted access and operator keys: whoever has it can act as the root user, an operator or a "
-    "service of this installation"
+    "the backup contains unencrypted access and operator keys: anyone who has it can act as the root user, an "
+    "operator or a service of this installation"
 )
 _OBJECTS: Final = "see docs/how-to/store-objects.md"
-_CONTINUOUS_IS_OFF: Final = "continuous backup is off on the restored host: switch it on again once the host runs"
+_CONTINUOUS_IS_OFF: Final = "continuous backup is off on the restored host: enable it again once the host is running"
 _SERVICES: Final = (roles.COORDINATOR, roles.AUTHENTICATION, roles.CRYPTOGRAPHY)
 _ELSEWHERE = (
-    "it cannot be started alone, because the files of these services are not in this directory: {roles}. "
+    "the backup is not enough to start Keystead: the files of these services are not in this directory: {roles}. "
     "Keep copies of them: see docs/how-to/kubernetes.md"
 )
 _IN_CLEAR = (
-    "it contains unencrypted root slots: whoever has it can decrypt every key. Protect it as you protect the modules"
+    "the backup contains unencrypted root slots: anyone who has it can decrypt every key. "
+    "Protect it as you protect the modules"
 )
 _IN_DEVICE = (
     "after a restore, {name} starts only with its hardware security module, and only if no domain key was dropped since"
 )
 _NOWHERE = (
-    "it cannot be used alone: the root secrets of all modules are in memory alone. Once these have "
-    "ended, only a recovery member can decrypt keys: see keystead recovery --help"
+    "the backup cannot be used alone: the root secrets of all modules exist only in memory. Once the modules have "
+    "stopped, only a recovery member can decrypt keys: see keystead recovery --help"
 )
 
 
@@ -87,7 +87,7 @@ class BackupSummary(msgspec.Struct, frozen=True):
 
 
 def inspect_backup(archive: Path) -> BackupSummary:
-    """Verify all of a backup, and return its summary; raises OperatorError."""
+    """Verify a whole backup, and return its summary; raises OperatorError."""
     with _unpacked(archive, archive.absolute().parent) as (_, summary):
         return summary
 
@@ -107,7 +107,7 @@ def preview_restore(
 def _complete_summary(
     copy: Path, summary: BackupSummary, against: Path | None, source: ChangeSource | None
 ) -> BackupSummary:
-    """Apply later changes to an unpacked backup, and find what the result lacks; raises OperatorError."""
+    """Apply later changes to an unpacked backup, and determine what a restore would lose; raises OperatorError."""
     reached = summary.manifest
     if source is not None:
         changes, state = replay_changes(copy, reached, source), prove_domain(copy, reached.domain)
@@ -119,7 +119,7 @@ def _complete_summary(
 
 
 def restore(archive: Path, data: Path, against: Path | None, source: ChangeSource | None = None) -> BackupSummary:
-    """Restore a backup to a new or empty directory, completely or not at all; raises OperatorError.
+    """Restore a backup atomically to a new or empty directory; raises OperatorError.
 
     ``against`` and ``source`` are as for ``preview_restore``.
     """
@@ -160,7 +160,7 @@ def _start_epoch(repository: Path) -> None:
 
 @contextmanager
 def _unpacked(archive: Path, room: Path) -> Iterator[tuple[Path, BackupSummary]]:
-    """Unpack and verify a backup in a temporary directory that other users cannot write in."""
+    """Unpack and verify a backup in a temporary directory that other users cannot write to."""
     folder = private(room)
     with ExitStack() as stack:
         try:
@@ -170,7 +170,7 @@ def _unpacked(archive: Path, room: Path) -> Iterator[tuple[Path, BackupSummary]]
         except OSError as error:
             raise OperatorError(
                 f"cannot unpack {archive} in {room}: {error.strerror}",
-                "free as much space as the backup has, in a folder that you can write to",
+                "use a writable directory with at least as much free space as the size of the backup",
             ) from None
         yield restored, _summarize(manifest, restored)
 
@@ -179,7 +179,7 @@ def find_losses(manifest: Manifest, against: Path) -> list[str]:
     """Return what the replaced directory has and the backup lacks; raises OperatorError if the backup is unusable."""
     state = prove_domain(against, manifest.domain)
     if state.version < manifest.version:
-        raise ForbiddenError(f"{against} is older than the backup", "name the newest data directory with --against")
+        raise ForbiddenError(f"{against} is older than the backup", "specify the newest data directory with --against")
     alive = {entry.id.hex() for entry in state.domain_keys}
     if gone := [key for key in manifest.domain_keys if key not in alive]:
         raise ForbiddenError(
@@ -219,29 +219,29 @@ def _lost_keys(copy: Path, against: Path) -> list[str]:
                 more = sum(1 for _ in found)
     except (sqlite3.Error, RepositoryUnavailable) as error:
         raise OperatorError(
-            f"cannot read the keys in {against}: {error}", "omit --against, or name a complete copy of the directory"
+            f"cannot read the keys in {against}: {error}", "omit --against, or specify a complete copy of the directory"
         ) from None
     return [*named, f"{more} more keys"] if more else named
 
 
 def take_backup(data: Path, to: Path, *, keep: int | None = None, root_slots: bool, as_json: bool) -> int:
-    """Take and verify a backup, in the file or folder ``to``; of those in a folder, ``keep`` the newest ones."""
+    """Create and verify a backup at the file or directory ``to``. In a directory, retain the ``keep`` newest."""
     if keep is not None and not to.is_dir():
-        raise UsageError(f"{to} is not a folder with backups", "omit --keep, or name a folder with --to")
+        raise UsageError(f"{to} is not a directory", "omit --keep, or specify a backup directory with --to")
     target = to / f"{datetime.fromtimestamp(HostClock().now() / 1000, UTC):{_NAME}}" if to.is_dir() else to
     manifest, state = take(data.resolve(), target.absolute(), root_slots=root_slots)
     _show(manifest, as_json=as_json)
     print_message(f"written and verified: {target}")
     if objection := follow(target.absolute().parent).objection:
-        print_message(f"its folder {objection}, so others can delete or replace it: copy it to a folder of your own")
+        print_message(f"its directory {objection}, so others can delete or replace it: copy it to a private directory")
     _print_retired(manifest, state)
     elsewhere = [role for role in _SERVICES if not any(one.path.startswith(f"{role}/") for one in manifest.files)]
     print_message(_ELSEWHERE.format(roles=", ".join(elsewhere)) if elsewhere else _ACTS)
     if (data / OBJECT_STORE).is_dir():
-        print_message(f"it does not contain stored objects, which are in {data / OBJECT_STORE}; {_OBJECTS}")
+        print_message(f"the backup does not contain stored objects, which are in {data / OBJECT_STORE}; {_OBJECTS}")
     for region in DataDirectory(data).further_regions():
         following = command("backup", "--to", "FILE", data=data / REGIONS / region)
-        print_message(f"it does not contain the region {region}; next: {following}")
+        print_message(f"the backup does not contain the region {region}; next: {following}")
     _print_slots(state, _IN_CLEAR if root_slots else "")
     for old in sorted(to.glob(_NAMED))[:-keep] if keep is not None else ():
         old.unlink()
@@ -270,7 +270,7 @@ def restore_backup(archive: Path, data: Path, against: Path | None, *, dry_run: 
     if not dry_run:
         restore(archive, data.absolute(), against)
         stored = (against or Path()) / OBJECT_STORE
-        print_message(f"stored objects are not in a backup: copy the folder {stored}, if there is one; {_OBJECTS}")
+        print_message(f"stored objects are not in a backup: copy the directory {stored}, if it exists; {_OBJECTS}")
         if any(PurePosixPath(file.path).name == state_files.START for file in summary.manifest.files):
             print_message(f"{_CONTINUOUS_IS_OFF}. To restore later changes too, use --changes-from")
         print_message(f"restored; next: {start_command(data)}")
@@ -280,7 +280,7 @@ def restore_backup(archive: Path, data: Path, against: Path | None, *, dry_run: 
 def restore_with_changes(
     archive: Path, data: Path, against: Path | None, source: ChangeSource, *, dry_run: bool, as_json: bool
 ) -> int:
-    """Restore a backup and the later changes of a continuous backup, or only show where these end."""
+    """Restore a backup plus the later changes from a continuous backup, or only show how far they reach."""
     # No preview before a real restore: the target would be read twice, and might differ the second time.
     run = preview_restore if dry_run else restore
     summary = run(archive, data.absolute(), None if against is None else against.resolve(), source)
@@ -310,13 +310,13 @@ def _show_changes(changes: ReplayReport) -> None:
 
 
 def _print_retired(manifest: Manifest, state: DomainState) -> None:
-    """Explain how to use keys under a retired domain key, which a backup can contain if it was retired meanwhile."""
+    """Explain how to use keys that are under a retired domain key, if the backup contains any."""
     for problem, next_step in closed_keys([bytes.fromhex(key) for key in manifest.domain_keys], state):
         print_message(f"{problem}; to use them, once keystead runs: {next_step}")
 
 
 def _print_slots(state: DomainState, on_disk: str) -> None:
-    """Explain how the modules can open their files after a restore, and which of them are lost."""
+    """Explain what each module needs to open its files after a restore, and which modules cannot be restored."""
     active = [member for member in state.members if member.role is MemberRole.ACTIVE]
     gone = [member.name for member in active if member.slot is SlotKind.MEMORY]
     if len(gone) == len(active):
@@ -329,7 +329,7 @@ def _print_slots(state: DomainState, on_disk: str) -> None:
             print_message(_IN_DEVICE.format(name=member.name))
     for name in gone:
         removing = command("domain", "request", "remove-module", "--lost", name)
-        print_message(f"no backup restores {name}, whose root secret is in memory alone; after a restore: {removing}")
+        print_message(f"no backup restores {name}, whose root secret is only in memory; after a restore: {removing}")
 
 
 def _show(manifest: Manifest, *, as_json: bool) -> None:

@@ -1,4 +1,4 @@
-"""``keystead backup continuous``: switches continuous backup on or off. Also reads the options that name a target."""
+"""``keystead backup continuous``: enables or disables continuous backup, and parses the options for its target."""
 
 import os
 import time
@@ -33,7 +33,7 @@ _POLL_INTERVAL_SECONDS: Final = 0.2
 
 
 class S3SettingsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The TOML file after ``--s3-settings``. See ``S3Settings`` for the fields."""
+    """The TOML file given with ``--s3-settings``. See ``S3Settings`` for the fields."""
 
     access_key_id: str
     secret_access_key: str
@@ -43,16 +43,16 @@ class S3SettingsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ContinuousBackupSetup(msgspec.Struct, frozen=True):
-    """The JSON output."""
+    """The output of ``keystead backup continuous --json``."""
 
     target: str | None
     """None if continuous backup is off."""
     stream: str | None
-    """The folder of this host in the target."""
+    """This host's directory in the target."""
 
 
 def parse_change_source(target: str, s3_settings: Path | None, until: str | None) -> ChangeSource:
-    """Return what the options of ``keystead restore`` ask for; raises OperatorError."""
+    """Parse the continuous backup options of ``keystead restore``; raises OperatorError."""
     try:
         moment = None if until is None else datetime.fromisoformat(until)
     except ValueError:
@@ -64,7 +64,7 @@ def parse_change_source(target: str, s3_settings: Path | None, until: str | None
 
 
 def read_s3_settings(path: Path | None) -> S3Settings | None:
-    """Return the settings in a TOML file, if one is named; raises OperatorError."""
+    """Return the settings in a TOML file, or None if no path is given; raises OperatorError."""
     if path is None:
         return None
     if not path.is_file():
@@ -90,14 +90,14 @@ def _is_endpoint(text: str) -> bool:
 
 
 def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, *, as_json: bool) -> int:
-    """Have the coordinator ship to a target, and wait until it has written there; raises OperatorError."""
+    """Configure the coordinator to ship changes to a target, and wait for its first write; raises OperatorError."""
     _require_installation(data)
     has_units = continuous_units.require_supported_layout(data)
     if format_level(HostDisk(data / DOMAIN)) < journal.FORMAT_LEVEL:
         raise ForbiddenError("continuous backup needs a finished upgrade", command("upgrade", "finish", data=data))
     is_directory = "://" not in target
     has_copies = has_units and not is_url(repository_of(data))
-    # The key stays, so that earlier full backups can be continued from the new target too.
+    # Keep the stream key, so that changes in the new target can also be applied to earlier full backups.
     former = read_state_file(data, state_files.SETTINGS, BackupSettings)
     settings = BackupSettings(
         stream_key=_generate_stream_key() if former is None else former.stream_key,
@@ -131,7 +131,7 @@ def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, 
 
 
 def disable_continuous_backup(data: Path, *, as_json: bool) -> int:
-    """Stop shipping, and forget the stream key and the target's credentials. The target stays as it is."""
+    """Stop shipping changes, and delete the stream key and the target's credentials. The target is not changed."""
     _require_installation(data)
     has_units = continuous_units.require_supported_layout(data)
     with open_folders.made(data / roles.COORDINATOR) as folder:
@@ -144,7 +144,7 @@ def disable_continuous_backup(data: Path, *, as_json: bool) -> int:
 
 def _require_installation(data: Path) -> None:
     if not (data / roles.COORDINATOR).is_dir() or DataDirectory(data).installation() is None:
-        raise NotFoundError(f"no domain was founded in {data}", "name the data directory with --data")
+        raise NotFoundError(f"no domain was founded in {data}", "specify the data directory with --data")
 
 
 def _generate_stream_key() -> bytes:
@@ -158,14 +158,14 @@ def _resolve_directory(target: Path, data: Path, *, has_units: bool) -> str:
         raise NotFoundError(f"there is no directory {target}", "create or mount it first")
     resolved = target.resolve()
     if resolved.is_relative_to(data.resolve()):
-        raise UsageError(f"{target} is inside the data directory", "name a directory on another disk or host")
+        raise UsageError(f"{target} is inside the data directory", "choose a directory on another disk or host")
     if has_units:
         continuous_units.require_visible(resolved)
     return str(resolved)
 
 
 def _create_stream_folder(target: Path, stream_id: str, data: Path) -> None:
-    """Create the folder of this host's segments, for the user that runs the coordinator."""
+    """Create the directory for this host's segments, owned by the user that runs the coordinator."""
     owner = (data / roles.COORDINATOR).stat().st_uid
     with open_folders.made(target) as parent, open_folders.made(stream_id, parent) as folder:
         if os.fstat(folder).st_uid != owner and os.geteuid() != owner:

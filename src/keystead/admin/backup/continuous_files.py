@@ -1,4 +1,4 @@
-"""What a full backup does for the continuous one, and how commands use the coordinator's files for it."""
+"""Reads and writes the coordinator's continuous backup state, and links each full backup to the continuous one."""
 
 import sqlite3
 from collections.abc import Iterator
@@ -33,11 +33,11 @@ _DELETE_OLD_ENTRIES: Final = "DELETE FROM journal WHERE position < (SELECT max(p
 _NEWEST_ENTRY: Final = "SELECT epoch, position, hash FROM journal ORDER BY position DESC LIMIT 1"
 _FREE_SHARE: Final = "SELECT 1.0 * freelist_count / page_count FROM pragma_freelist_count, pragma_page_count"
 _MAX_FREE_SHARE: Final = 0.1
-"""A copy with more unused pages than this is compacted, which takes about as long as copying it."""
+"""A database copy with more free pages than this is vacuumed, which takes about as long as copying it."""
 
 
 def read_state_file(data: Path, name: str, kind: type[T]) -> T | None:
-    """Return a file of the coordinator's directory; None if it is missing or damaged. Raises OSError."""
+    """Decode a file in the coordinator's directory; return None if it is missing or corrupt. Raises OSError."""
     try:
         return state_files.decode_state_file(name, read_regular(data / roles.COORDINATOR / name), kind)
     except (FileNotFoundError, FormatError):
@@ -51,7 +51,10 @@ def write_state_file(data: Path, name: str, content: object) -> None:
 
 
 def read_restore_start(data: Path) -> RestoreStart | None:
-    """Return where a restore continues a full backup that is copied after this call; None if nothing is shipped."""
+    """Return the segment from which to replay onto a full backup that is taken after this call.
+
+    Returns None if continuous backup is off.
+    """
     settings = read_state_file(data, state_files.SETTINGS, BackupSettings)
     if settings is None:
         return None
@@ -62,7 +65,7 @@ def read_restore_start(data: Path) -> RestoreStart | None:
 
 
 def store_restore_start(copy: Path, start: RestoreStart | None) -> None:
-    """Put the start into the copy of a data directory, in place of one that an earlier restore left there."""
+    """Store the replay starting point in a data directory copy, replacing any left by an earlier restore."""
     path = copy / roles.COORDINATOR / state_files.START
     path.unlink(missing_ok=True)
     if start is not None:
@@ -73,7 +76,7 @@ def store_restore_start(copy: Path, start: RestoreStart | None) -> None:
 def trim_journal(repository: Path) -> None:
     """Delete all journal entries but the newest from the copy of a database; raises sqlite3.Error.
 
-    They are large, and they contain former records of keys that were shredded or suspended since.
+    The entries are large, and contain old records of keys that have since been shredded or suspended.
     """
     with closing(sqlite3.connect(repository, isolation_level=None)) as connection:
         if connection.execute(_HAS_JOURNAL).fetchone() is None:  # a backup before the first start of this version
@@ -85,7 +88,10 @@ def trim_journal(repository: Path) -> None:
 
 
 def describe_full_backup(copy: Path, start: RestoreStart, taken: int, state: DomainState) -> FullBackupRecord:
-    """Return what the copy of a data directory depends on; raises RepositoryUnavailable, FormatError."""
+    """Return the journal position and the keys that a full backup depends on.
+
+    Raises RepositoryUnavailable or FormatError.
+    """
     with sqlite.connected_to_read(copy / REPOSITORY) as connection:
         newest = connection.execute(_NEWEST_ENTRY).fetchone()
     return FullBackupRecord(

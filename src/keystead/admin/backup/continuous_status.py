@@ -16,7 +16,7 @@ _HOW_TO: Final = "docs/how-to/continuous-backup.md"
 
 
 class ContinuousBackupReport(msgspec.Struct, frozen=True):
-    """The continuous backup in the JSON output."""
+    """The state of the continuous backup in ``keystead status --json``."""
 
     lag_seconds: float
     """Time since the target last had every change."""
@@ -26,7 +26,7 @@ class ContinuousBackupReport(msgspec.Struct, frozen=True):
 
 
 def summarize_continuous_backup(coordinator: Report | None) -> ContinuousBackupReport | None:
-    """Return the state of the continuous backup; None if it is off, or if the coordinator does not answer."""
+    """Return the state of the continuous backup; None if it is off or the coordinator does not respond."""
     values = {} if coordinator is None else {sample.metric: sample.value for sample in coordinator.samples}
     lag_seconds = values.get(metrics.CONTINUOUS_BACKUP_LAG.name)
     if lag_seconds is None:
@@ -40,12 +40,12 @@ def summarize_continuous_backup(coordinator: Report | None) -> ContinuousBackupR
 
 
 def describe_continuous_backup(report: ContinuousBackupReport | None) -> str:
-    """Return what follows the last full backup in the output for people."""
+    """Return the text that ``keystead status`` appends to the line about the last full backup."""
     return "" if report is None else f"; continuous backup complete as of {_format_lag(report)} ago"
 
 
 def find_continuous_backup_problems(report: ContinuousBackupReport | None, data: Path) -> Iterator[Problem]:
-    """Yield what keeps a restore from reaching the present. None of it keeps keys from being used."""
+    """Yield the problems that would prevent a restore up to the present. None of them affects key use."""
     if report is None:
         return
     full_backup = command("backup", "--to", "keystead.backup", data=data)

@@ -1,4 +1,7 @@
-"""Gives the coordinator of a systemd host what a continuous backup needs: the target, and the sealed registers."""
+"""Configures systemd so that the coordinator can reach the backup target and read copies of the sealed stores.
+
+The sealed stores are the identity store and the key store registry.
+"""
 
 from pathlib import Path
 from typing import Final
@@ -18,7 +21,7 @@ _HEADER: Final = "# Written by keystead backup continuous.\n"
 _BUCKET_ACCESS: Final = "PrivateNetwork=no\nRestrictAddressFamilies=AF_INET AF_INET6\n"
 _REGISTER_ACCESS: Final = "SupplementaryGroups=keystead-coordinator\n"
 _COPY_UNIT: Final = """\
-# The coordinator cannot read this role's directory, which also has the register's key.
+# The coordinator cannot read this service's directory, which also contains the key to the copied file.
 [Unit]
 Description=Keystead copy of {file} for the continuous backup
 PartOf=keystead.target
@@ -27,7 +30,7 @@ ConditionPathIsDirectory={source}
 
 [Service]
 Type=exec
-# After a failed copy the unit ends and systemd removes the folder, so that the coordinator reports it.
+# After a failed copy the unit ends and systemd removes the directory, so that the coordinator reports it.
 ExecStart=/bin/sh -ec 'while :; do \\
     if [ -e {source}/{file} ] && ! cmp -s {source}/{file} {file}; then \\
         cat {source}/{file} > copy.new; mv copy.new {file}; \\
@@ -55,7 +58,7 @@ WantedBy=keystead-{role}.service keystead-coordinator.service
 
 
 def require_supported_layout(data: Path) -> bool:
-    """Return whether systemd runs the roles of a data directory, and not ``keystead up``; raises ForbiddenError."""
+    """Return True if systemd runs the services and False if ``keystead up`` does; else raise ForbiddenError."""
     if production.configuration_beside(data) is None:
         return False
     if data.resolve() != production.STATE or not units.are_installed():
@@ -69,13 +72,13 @@ def require_supported_layout(data: Path) -> bool:
 def require_visible(directory: Path) -> None:
     """Raise UsageError if the coordinator's unit could not write to a directory."""
     if any(directory.is_relative_to(folder) for folder in _HIDDEN_FOLDERS) or not str(directory).isprintable():
-        raise UsageError(f"the coordinator's unit cannot see {directory}", "name a directory such as /mnt/backup")
+        raise UsageError(f"the coordinator's unit cannot see {directory}", "choose a directory such as /mnt/backup")
 
 
 def install(directory: Path | None, *, has_copies: bool) -> None:
-    """Open the coordinator's sandbox for a directory, or else for the network; raises OperatorError.
+    """Allow the coordinator's sandbox to write to ``directory``, or to use the network if that is None.
 
-    With ``has_copies``, also start the units that copy the registers.
+    With ``has_copies``, also start the units that copy the sealed stores. Raises OperatorError.
     """
     # The dash lets the coordinator start while the directory is missing.
     access = _BUCKET_ACCESS if directory is None else f"ReadWritePaths={_quote_for_unit(f'-{directory}')}\n"
@@ -94,7 +97,7 @@ def install(directory: Path | None, *, has_copies: bool) -> None:
 
 
 def uninstall() -> None:
-    """Undo ``install``; raises OperatorError."""
+    """Undo ``install_units``; raises OperatorError."""
     _remove_copy_units()
     if _DROP_IN_FILE.exists():
         _DROP_IN_FILE.unlink()

@@ -1,6 +1,6 @@
 """``keystead restore --changes-from``: applies a continuous backup to an unpacked full backup.
 
-The result is always a prefix of history. Whatever is wrong with a segment only decides where that prefix ends
+The result is always a prefix of history. A missing, damaged or forged segment only affects where that prefix ends
 (``spec/continuous-backup.md``, section 4).
 """
 
@@ -56,7 +56,7 @@ _OTHER_HISTORY: Final = (
 
 
 class ChangeSource(NamedTuple):
-    """Where the changes after a full backup are, and how far to apply them."""
+    """The continuous backup target to replay, and the point in time at which to stop."""
 
     target: str
     s3: S3Settings | None = None
@@ -71,16 +71,16 @@ class ReplayReport(msgspec.Struct, frozen=True):
     keys_until: int
     """Every change of keys up to this time is restored."""
     users_until: int
-    """The same for users, roles, key stores and the domain."""
+    """Every change of users, roles, key stores and the domain up to this time is restored."""
     domain_version: int
     stopped_by: str | None
-    """Why the target has more that was not applied; None at its end, or at the requested time."""
+    """Why later changes were not applied; None if the replay reached the end or the requested time."""
 
 
 class _ChainSegments(NamedTuple):
     chain: Chain
     numbers: Sequence[int]
-    """The taken numbers up to the next chain, without those that the full backup has."""
+    """The segment numbers in use up to the next chain, excluding those that the full backup covers."""
     is_newest: bool
 
 
@@ -108,14 +108,14 @@ def replay_changes(directory: Path, manifest: Manifest, source: ChangeSource) ->
 
 
 def _list_later_numbers(store: SegmentStore, start: RestoreStart, target: str) -> list[int]:
-    """Return the numbers after the backup; raises NotFoundError for a target that has nothing of this host."""
+    """Return the numbers of the segments after the backup; raises NotFoundError if this host has none there."""
     with suppress(FileNotFoundError):
         numbers = store.list_numbers(start.segment.number)
         if numbers or store.list_numbers(0):
             return numbers
     raise NotFoundError(
-        f"{target} has no segments in the folder {derive_stream_id(start.stream_key)}",
-        "name the target of the host that this backup is from",
+        f"{target} has no segments in the directory {derive_stream_id(start.stream_key)}",
+        "specify the target of the host that this backup is from",
     )
 
 
@@ -153,7 +153,7 @@ def _list_chains(store: SegmentStore, numbers: Sequence[int]) -> Iterator[_Chain
 
 
 def _read_chain(store: SegmentStore, numbers: Sequence[int], previous: SegmentLink) -> Iterator[Segment]:
-    """Yield the segments that follow one another; raises ReplayStoppedError at a gap."""
+    """Yield consecutive segments of a chain; raises ReplayStoppedError at a gap."""
     stored: StoredSegment | None = None
     for number in numbers:
         stored = store.read(number)
@@ -172,7 +172,7 @@ def _describe_gap(number: int) -> str:
 
 
 class _Replay:
-    """The database and the files of an unpacked backup, and how far they have come."""
+    """Applies segments to the database and files of an unpacked backup, and tracks its progress."""
 
     def __init__(self, database: Database, files: FileReplay) -> None:
         self._database = database
@@ -180,7 +180,7 @@ class _Replay:
         self._files = files
         self._checkpoint = JOURNAL_START
         self._already_applied: set[bytes] = set()
-        """Digests of the changes that the backup has, but that later entries contain as well."""
+        """Digests of the changes that are in the backup and also appear in later journal entries."""
         self._waiting: deque[JournalEntry] = deque()
         self._last_applied: JournalEntry | None = None
         self._key_changes = self._keys_until = self._users_until = 0
@@ -188,12 +188,12 @@ class _Replay:
         """Whether a chain has reached the backup's checkpoint. Nothing of a chain is applied before that."""
 
     async def begin(self, taken: int) -> None:
-        """Read where the backup ends."""
+        """Read the journal checkpoint at which the backup ends."""
         self._keys_until = self._users_until = taken
         self._checkpoint = await self._journal.read_newest() or JOURNAL_START
         pending = self._journal.read_changes_after(self._checkpoint.position)
         self._already_applied = {sha256(content) async for content in pending}
-        # Registers are shipped from the shared database, which can be ahead of this host's files.
+        # Sealed stores are shipped from the shared database, which can be ahead of this host's files.
         with suppress(ReplayStoppedError):
             self._files.apply({}, {row[0]: row[1] for row in await self._database.fetch(_SHARED_REGISTERS)}, 0)
 
@@ -221,7 +221,7 @@ class _Replay:
         return False
 
     async def finish(self, stopped_by: str | None) -> ReplayReport:
-        """Bring the rest of the database in line with what was applied."""
+        """Update the journal and the sealed stores in the database to match the applied changes."""
         if self._last_applied is not None:
             await self._journal.append([self._last_applied])
             await self._journal.discard_pending()
@@ -263,7 +263,7 @@ class _Replay:
         return True
 
     async def _apply_waiting_entries(self) -> None:
-        """Apply the waiting entries up to the first one that uses a domain key which the documents do not have yet."""
+        """Apply pending entries, stopping at the first that uses a domain key not yet in the domain documents."""
         if not self._waiting:
             return
         known_keys, checkpoint = self._files.list_domain_keys(), self._checkpoint

@@ -1,4 +1,7 @@
-"""Applies the domain documents and the registers of a continuous backup to an unpacked full backup."""
+"""Applies the domain documents and sealed stores in a continuous backup to an unpacked full backup.
+
+The sealed stores are the identity store and the key store registry; the backup format calls them registers.
+"""
 
 import re
 from collections.abc import Mapping
@@ -29,7 +32,7 @@ class ReplayStoppedError(Exception):
 
 
 class _StagedDocuments:
-    """The domain's directory with further files that are only in memory, so that they can be verified first."""
+    """An in-memory overlay on the domain directory, so that new documents are verified before they are written."""
 
     def __init__(self, disk: HostDisk) -> None:
         self.disk = disk
@@ -46,10 +49,10 @@ class _StagedDocuments:
 
 
 class FileReplay:
-    """The files of an unpacked backup, while segments are applied to them."""
+    """Applies the files in backup segments to an unpacked backup."""
 
     def __init__(self, directory: Path, domain: DomainId, taken: int) -> None:
-        """``taken`` is the time of the full backup."""
+        """Start from the full backup in ``directory``, which was taken at the time ``taken``."""
         self._directory = directory
         self._documents = _StagedDocuments(HostDisk(directory / DOMAIN, public=True))
         self._domain = DomainDirectory(self._documents, domain)
@@ -57,10 +60,10 @@ class FileReplay:
         self._own_modules = _list_own_modules(directory, self.state)
         self._register_times = dict.fromkeys(REGISTER_ROLES, taken)
         self.registers: dict[str, bytes] = {}
-        """The registers that were replaced, by name."""
+        """The new content of each sealed store that was replaced, by name."""
 
     def list_domain_keys(self) -> set[bytes]:
-        """Return the domain keys that the documents know, also dropped ones and one that is being added."""
+        """Return the domain keys in the documents, including dropped keys and one that is being added."""
         known = {key.id for key in self.state.domain_keys} | {key.id for key in self.state.dropped}
         return known | _list_added_keys(self._documents.disk.read(INSTALLING), self.state)
 
@@ -117,7 +120,7 @@ class FileReplay:
             new_generation, old_generation = (sealed_file.parse_header(file).generation for file in (sealed, present))
         except FormatError:
             raise ReplayStoppedError(f"the register {name} is damaged") from None
-        # The time decides for registers that no hosts share, whose generation can stay 0.
+        # A store that is not shared between hosts can stay at generation 0, so the time breaks the tie.
         return sealed != present and (new_generation, time) > (old_generation, self._register_times[name])
 
     def _require_key(self, name: str, sealed: bytes) -> None:

@@ -1,4 +1,4 @@
-"""Takes a backup of a data directory, whether the service runs or not."""
+"""Creates a full backup of a data directory, whether or not Keystead is running."""
 
 import asyncio
 import errno
@@ -43,25 +43,25 @@ _LEFT_OUT: Final = frozenset(
     {str(RUN), str(LOGS), roles.EVENTS, str(REGIONS), str(OBJECT_STORE), production.REPOSITORY.name, "lock"}
     | {own_database.STATE.name, own_database.PUBLIC.name}
 )
-"""Files that a start creates again, a database in production; further regions and objects have backups of their own."""
+"""Files that are recreated at startup, live database directories, and regions and objects (backed up separately)."""
 _RECORD: Final = "INSERT INTO backups (id, taken, version, domain_keys) VALUES (?, ?, ?, ?)"
 _RECORD_WITHOUT_NEEDS: Final = "INSERT INTO backups (id, taken, version) VALUES (?, ?, ?)"
 _NEWEST_VERSION: Final = "SELECT COALESCE(MAX(version), 0) FROM domain_tokens WHERE stage = ?"
 _PATIENCE: Final = 30
-"""Seconds in which the domain's documents should arrive on a host that has just started."""
+"""How long to wait for the domain's documents to arrive on a host that has just started."""
 _KEEPS_NEEDS: Final = "SELECT 1 FROM pragma_table_info('backups') WHERE name = 'domain_keys'"
 """The column is missing before the first start of this version, for instance in a backup before an upgrade."""
 _NOT_WRITTEN: Final = frozenset({"SQLITE_FULL", "SQLITE_IOERR_WRITE", "SQLITE_IOERR_TRUNCATE", "SQLITE_IOERR_FSYNC"})
 
 
 def take(data: Path, target: Path, *, root_slots: bool) -> tuple[Manifest, DomainState]:
-    """Write a backup and verify it; on failure nothing is left. Raises OperatorError.
+    """Write a backup and verify it, leaving nothing behind on failure. Raises OperatorError.
 
-    It may be written to another user's folder, who can delete or replace it there, but not read it.
+    The target may be in another user's directory. That user can then delete or replace the backup, but not read it.
     """
     installation = DataDirectory(data).installation() if data.is_dir() else None
     if installation is None:
-        raise NotFoundError(f"no domain was founded in {data}", "name the data directory with --data")
+        raise NotFoundError(f"no domain was founded in {data}", "specify the data directory with --data")
     if root_slots:
         _require_modules(data)
     room = _room(target.parent)
@@ -81,7 +81,7 @@ def take(data: Path, target: Path, *, root_slots: bool) -> tuple[Manifest, Domai
     except OSError as error:
         raise OperatorError(
             f"cannot write {target}: {error.strerror}",
-            f"free some space in {room}, where it is made, or name another file with --to",
+            f"free some space in {room}, where it is assembled, or choose another file with --to",
         ) from None
     if installation.repository is None:
         _record(data / REPOSITORY, manifest)
@@ -93,12 +93,12 @@ def take(data: Path, target: Path, *, root_slots: bool) -> tuple[Manifest, Domai
 
 
 def _room(folder: Path) -> Path:
-    """Return where to make a backup for a folder: there, unless others could change what is in it."""
+    """Return where to assemble a backup: its target directory, or the temporary one if others can write there."""
     return private(Path(gettempdir()) if follow(folder).objection else folder)
 
 
 def _require_modules(data: Path) -> None:
-    """Raise ForbiddenError if the modules run elsewhere, such as in other pods: then their root slots are not here."""
+    """Raise ForbiddenError if the modules run elsewhere, such as in other pods, so their root slots are not here."""
     names = roles.read_roster(data)
     if not any((data / name).is_dir() for name in names):
         raise ForbiddenError(
@@ -109,13 +109,16 @@ def _require_modules(data: Path) -> None:
 
 def _require_free(target: Path, folder: int) -> None:
     if target.name in os.listdir(folder):
-        raise ForbiddenError(f"there is already a file {target}", "name another file with --to")
+        raise ForbiddenError(f"there is already a file {target}", "choose another file with --to")
 
 
 def _write_backup(
     data: Path, domain: str, copy: Path, backup: Path, *, root_slots: bool
 ) -> tuple[Manifest, DomainState, state_files.FullBackupRecord | None]:
-    """Copy the data to a new folder, and archive the copy. The record is for a continuous backup, if there is one."""
+    """Copy the data to a new directory, and archive the copy.
+
+    The third result is the record for the continuous backup, or None if that is off.
+    """
     start = continuous_files.read_restore_start(data)  # first, so that the copy has everything shipped up to there
     begun = _copy(data, domain, copy, root_slots=root_slots)
     continuous_files.store_restore_start(copy, start)
@@ -147,10 +150,10 @@ def prove_domain(directory: Path, domain: str) -> DomainState:
 
 
 def needed_domain_keys(directory: Path, state: DomainState) -> list[str]:
-    """Return the domain keys that the records need.
+    """Return the domain keys that the key records need.
 
-    Remains of shredded keys under a dropped domain key need nothing. Raises OperatorError if a live key's metadata is
-    under a domain key that does not exist any more.
+    The remains of shredded keys under a dropped domain key need none. Raises OperatorError if a live key's metadata is
+    under a domain key that no longer exists.
     """
     try:
         with closing(sqlite.connect_to_read(directory / REPOSITORY)) as connection:
@@ -200,7 +203,6 @@ def _record(repository: Path, manifest: Manifest) -> None:
 
 
 async def _record_in(repository: str, manifest: Manifest) -> None:
-    """Record the backup in a PostgreSQL database, as ``_record`` does."""
     values = (
         bytes.fromhex(manifest.id),
         manifest.taken,
@@ -231,10 +233,10 @@ def _not_recorded(error: Exception) -> OperatorError:
 
 
 def _copy(data: Path, domain: str, copy: Path, *, root_slots: bool) -> int:
-    """Copy one consistent state of the data to a new directory; return the time when the copy began.
+    """Copy a consistent snapshot of the data to a new directory; return the time when the copy began.
 
-    If the domain changes meanwhile, everything is copied again: records might be under a domain key that the documents
-    do not list as usable.
+    If the domain changes meanwhile, everything is copied again, because records might be under a domain key that the
+    copied documents do not list as usable.
     """
     _await_documents(data, domain)
     for _ in range(_ATTEMPTS):
@@ -253,9 +255,9 @@ def _copy(data: Path, domain: str, copy: Path, *, root_slots: bool) -> int:
 
 
 def _await_documents(data: Path, domain: str) -> None:
-    """Wait until the domain's documents are as new as a shared database; raises OperatorError if they stay older.
+    """Wait until the domain's documents are as new as the shared database; raises OperatorError on timeout.
 
-    Another host may have written them, whose link brings them here.
+    Another host may have written them, and the link copies them to this host.
     """
     repository = repository_of(data)
     if not is_url(repository):
@@ -281,9 +283,9 @@ async def _newest_version(repository: str) -> int:
 
 
 def copy_repository(data: Path, target: Path) -> None:
-    """Copy the repository of a data directory to a SQLite file, whatever engine it is on.
+    """Copy a data directory's repository, whether SQLite or PostgreSQL, to a SQLite file.
 
-    Raises OperatorError if it cannot be read, OSError if the copy cannot be written.
+    Raises OperatorError if it cannot be read, and OSError if the copy cannot be written.
     """
     repository = repository_of(data)
     if not is_url(repository):
@@ -308,7 +310,7 @@ def _trim_journal(repository: Path) -> None:
 
 
 def _use_copied_repository(directory: DataDirectory) -> None:
-    """Have the copy of an installation use the copy of its database: it is restored where the original may live on."""
+    """Point the copied installation at its copied database, since the original may still be in use elsewhere."""
     installation = directory.installation()
     if installation is not None and installation.repository is not None:
         directory.replace_installation(replace(installation, repository=None))
@@ -349,7 +351,7 @@ def _is_kept(path: Path) -> bool:
 
 
 def _copy_directory(source: Path, target: Path, *, root_slots: bool) -> None:
-    """Copy a role's directory at one moment, because a module replaces its file and its root slot together."""
+    """Copy a consistent snapshot of a service's directory: a module replaces its file and root slot together."""
     for _ in range(_ATTEMPTS):
         before = _contents(source)
         if before == _contents(source):
@@ -363,10 +365,10 @@ def _copy_directory(source: Path, target: Path, *, root_slots: bool) -> None:
 
 
 def _contents(directory: Path) -> dict[Path, bytes]:
-    """Return the files to copy by their paths in a directory.
+    """Return the content of the files to back up, by relative path.
 
-    Each is read in the directory where it was found: the role to which that belongs could replace it by a link to what
-    only root can read.
+    Each file is opened relative to the directory in which it was found. Otherwise the service that owns the directory
+    could swap it for a symlink to something that only root can read.
     """
     try:
         return {
@@ -384,7 +386,7 @@ def _files(directory: Path) -> list[Path]:
 
 
 def _is_copied(path: Path) -> bool:
-    """Return whether this is a file to copy: audit trails change with every use, and have backups of their own."""
+    """Return whether to back up a file. Audit trails are excluded: they change constantly and are archived."""
     folder = path.parent.name
     is_trail = folder == role_configuration.AUDIT or folder.startswith(role_configuration.IDENTITY_TRAIL)
     is_left_out = is_trail or path.name.endswith(".new") or path.name == own_database.CLIENT_CERTIFICATE

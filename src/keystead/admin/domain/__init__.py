@@ -1,1 +1,1 @@
-"""The domain: its state, requests to change it, signatures, and installation."""
+"""Commands for the cryptographic domain: its state, change requests, operators, modules and key rotation."""

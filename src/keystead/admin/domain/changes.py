@@ -1,6 +1,6 @@
-"""Builds the changes that operators request, from their arguments and the answers of modules.
+"""Builds domain changes from command-line arguments and from the responses of modules.
 
-Each function raises FormatError for a name or id that the domain does not have.
+Each function raises FormatError for a name or ID that is not in the domain.
 """
 
 import re
@@ -21,11 +21,11 @@ from keystead.identifiers import DomainKeyId
 from keystead.primitives.openssh import OperatorPublic
 
 _ID: Final = re.compile(r"[0-9a-f]{32}")
-_PUBLIC_KEY: Final = "name an OpenSSH public key file (.pub)"
+_PUBLIC_KEY: Final = "specify an OpenSSH public key file (.pub)"
 
 
 def domain_key(state: DomainState, digits: str) -> DomainKeyId:
-    """Return the domain key whose id begins with these hexadecimal digits."""
+    """Return the ID of the domain key that matches a hexadecimal prefix."""
     found = [entry.id for entry in state.domain_keys if digits and entry.id.hex().startswith(digits.lower())]
     if len(found) != 1:
         raise FormatError(f"{digits!r} matches {'several domain keys' if found else 'no domain key'}")
@@ -33,7 +33,7 @@ def domain_key(state: DomainState, digits: str) -> DomainKeyId:
 
 
 def module_id(state: DomainState, name: str) -> bytes:
-    """Return the id of the member with this name, or whose id begins with it."""
+    """Return the ID of the member with this name or ID prefix."""
     found = [member.id for member in state.members if member.name == name]
     found = found or [member.id for member in state.members if name and member.id.hex().startswith(name.lower())]
     if len(found) != 1:
@@ -44,7 +44,7 @@ def module_id(state: DomainState, name: str) -> bytes:
 def removal_change(
     state: DomainState, name: str, *, lost: bool, loses_keys: bool = False
 ) -> change_request.RemoveMember:
-    """Remove a member, which may be ``lost``; raises ForbiddenError as ``check_hsm_keys`` does."""
+    """Return the change that removes a member. If it is ``lost``, ``check_hsm_keys`` applies."""
     leaving = module_id(state, name)
     if lost:
         check_hsm_keys(state, (leaving,), loses_keys=loses_keys)
@@ -52,16 +52,16 @@ def removal_change(
 
 
 def check_hsm_keys(state: DomainState, leaving: Collection[bytes], *, loses_keys: bool) -> None:
-    """Raise ForbiddenError if customers' keys would be lost with these members, and nobody has accepted that."""
+    """Raise ForbiddenError if customer keys would be lost with these members, unless ``loses_keys`` accepts it."""
     if may_lose_hsm_keys(state, leaving) and not loses_keys:
         raise ForbiddenError(
-            "customers' keys may be lost with all their data: no other hardware security module has them",
+            "customer keys and all data under them may be lost: no other hardware security module has them",
             "if the module still works, keep it and rotate the domain key first; otherwise add --lose-keys",
         )
 
 
 def operator_change(name: str, public_key: Path, permissions: Sequence[str]) -> change_request.AddOperator:
-    """Add an operator by public key file, or change one; raises NotFoundError if the file cannot be used."""
+    """Return the change that adds or updates an operator; raises NotFoundError if the key file is unusable."""
     try:
         granted = frozenset(Permission[name.upper()] for name in permissions)
         return change_request.AddOperator(Operator.of(name, _public(public_key), granted))
@@ -82,20 +82,20 @@ def _public(file: Path) -> OperatorPublic:
 
 
 def rules_change(state: DomainState, constitutional: str, routine: Sequence[str]) -> change_request.ChangeRules:
-    """Replace all quorum rules; each routine one is written ``KIND=RULE``."""
+    """Return the change that replaces all quorum rules. Each routine rule has the format ``KIND=RULE``."""
     kinds = {change_preview.kind_label(kind): kind for kind in quorum.ROUTINE}
     rules = []
     for text in routine:
         kind, separator, words = text.partition("=")
         if not separator or kind not in kinds:
-            raise FormatError(f"{kind!r} is not a routine kind of request; these are: {', '.join(sorted(kinds))}")
+            raise FormatError(f"{kind!r} is not a routine kind of request; choose from: {', '.join(sorted(kinds))}")
         rules.append(quorum.RoutineRule(kinds[kind], rule_text.parse_rule(words, state)))
     ordered = tuple(sorted(rules, key=lambda rule: rule.kind))
     return change_request.ChangeRules(quorum.Rules(rule_text.parse_rule(constitutional, state), ordered))
 
 
 def attributes_change(state: DomainState, name: str, attributes: Sequence[str]) -> change_request.ChangePlacement:
-    """Give a module or operator these attributes instead of those that it has. It may be named by its future id."""
+    """Return the change that replaces a module's or operator's attributes. ``name`` may be an ID not yet added."""
     party, placement = _party(state, name), state.placement
     others = [one for one in placement.parties if one.id != party]
     given = [Party(party, _attributes(attributes))] if attributes else []
@@ -104,7 +104,7 @@ def attributes_change(state: DomainState, name: str, attributes: Sequence[str]) 
 
 
 def demands_change(state: DomainState, of: str, attributes: Sequence[str]) -> change_request.ChangePlacement:
-    """Demand exactly these attributes of every module, or of every operator that may govern."""
+    """Return the change that requires exactly these attributes of all modules, or of all governing operators."""
     demanded = {f"of_{of}": _attributes(attributes)}
     return change_request.ChangePlacement(msgspec.structs.replace(state.placement, **demanded))
 
@@ -120,23 +120,24 @@ def _attributes(texts: Sequence[str]) -> Attributes:
 
 
 def _party(state: DomainState, name: str) -> bytes:
-    """Return the id of the module or operator with this name or id."""
+    """Return the ID of the module or operator with this name or ID."""
     named: list[bytes] = [member.id for member in state.members if member.name == name]
     named += [operator.id for operator in state.operators if operator.name == name]
     if len(named) == 1:
         return named[0]
     if _ID.fullmatch(name) is None:
         what = "several modules and operators have" if named else "no module or operator has"
-        raise FormatError(f"{what} the name {name!r}; a whole id works too, also before the party is added")
+        raise FormatError(f"{what} the name {name!r}; use the full ID, which also works before it is added")
     return bytes.fromhex(name)
 
 
 def drop_change(
     state: DomainState, peers: HostPeers, key: str, park: Sequence[str], *, loses_keys: bool = False
 ) -> change_request.DropDomainKey:
-    """Drop a domain key. Every active member must offer a new key, unless it is parked and leaves the domain.
+    """Return the change that drops a domain key.
 
-    Raises ForbiddenError as ``check_hsm_keys`` does.
+    Every active member must offer a new sealing key, unless it is parked and leaves the domain. Raises ForbiddenError
+    as ``check_hsm_keys`` does.
     """
     parked = frozenset(module_id(state, name) for name in park)
     if parked:
@@ -146,7 +147,7 @@ def drop_change(
     for member in state.members:
         if member.role is MemberRole.ACTIVE and member.id not in parked and member.id not in offers:
             raise FormatError(
-                f"{member.name} does not answer: start it, or let it leave the domain with --park {member.name}"
+                f"{member.name} does not respond: start it, or remove it from the domain with --park {member.name}"
             )
     included = tuple(offers[member.id] for member in state.members if member.id in offers and member.id not in parked)
     return change_request.DropDomainKey(dropping, included, tuple(sorted(parked)))
@@ -155,9 +156,10 @@ def drop_change(
 def abandon_change(
     state: DomainState, peers: HostPeers, token: str | None, lost: Sequence[str]
 ) -> change_request.Abandon:
-    """Abandon the domain token with this hexadecimal hash, by default the one that is being installed.
+    """Return the change that abandons the domain token with this hexadecimal hash.
 
-    A lost module that this token would add is not in the state yet, so the coordinator is asked for its id.
+    The default is the token being installed. A lost module that this token would add is not in the state yet, so its ID
+    is queried from the coordinator.
     """
     try:
         successor = peers.in_flight() if token is None else bytes.fromhex(token)
@@ -180,7 +182,7 @@ def _find_lost_module(state: DomainState, peers: HostPeers, name: str) -> bytes:
 
 
 def discard_change(peers: HostPeers, keys: Sequence[str]) -> change_request.DiscardDamaged:
-    """Discard the damaged parts of customers' keys; raises NotFoundError if one of the keys is not damaged."""
+    """Return the change that discards damaged parts of customer keys; raises NotFoundError for an intact key."""
     found = {damaged.key: damaged for damaged in map(peers.damage, keys)}
     return change_request.DiscardDamaged(tuple(found[key] for key in sorted(found)))
 
@@ -188,7 +190,10 @@ def discard_change(peers: HostPeers, keys: Sequence[str]) -> change_request.Disc
 def recover_change(
     state: DomainState, peers: HostPeers, keep: Sequence[str], add: Sequence[str], offline: Sequence[str] = ()
 ) -> change_request.Recover:
-    """Go on with these members alone: ``keep`` and ``add`` become active, ``offline`` recovery members."""
+    """Return the change that continues the domain with only these members.
+
+    ``keep`` and ``add`` become active members, and ``offline`` become recovery members.
+    """
     roles = {module_id(state, name): MemberRole.ACTIVE for name in keep}
     roles |= {module_id(state, name): MemberRole.RECOVERY for name in offline}
     members = [msgspec.structs.replace(member, role=roles[member.id]) for member in state.members if member.id in roles]

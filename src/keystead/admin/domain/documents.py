@@ -16,7 +16,7 @@ _ID_DIGITS: Final = 64
 
 
 class DomainSource(msgspec.Struct, frozen=True, kw_only=True):
-    """The location of a domain's documents: a data directory, or a copy in ``directory`` for the id in ``domain``."""
+    """Where to read a domain's documents: a data directory, or a copy in ``directory`` with the ID ``domain``."""
 
     data: Path
     directory: Path | None = None
@@ -24,14 +24,14 @@ class DomainSource(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def read_domain(source: DomainSource) -> DomainDirectory:
-    """Return the domain, verified from its genesis on; raises OperatorError."""
+    """Return the domain, after verifying every version since its genesis; raises OperatorError."""
     if source.directory is None:
         data = source.data.resolve()
         return _verified(data / DOMAIN, _pinned(data))
     if source.domain is None:
         raise UsageError(
             "copied documents can be verified only with the domain's id",
-            "give it with --domain; keystead domain show prints it on the domain's own host",
+            "pass it with --domain; keystead domain show prints it on the domain's own host",
         )
     return _verified(source.directory, _parsed(source.domain))
 
@@ -39,7 +39,7 @@ def read_domain(source: DomainSource) -> DomainDirectory:
 def enter(data: Path) -> None:
     """Make the data directory the working directory, because socket addresses are relative to it."""
     if not data.is_dir():
-        raise NotFoundError(f"there is no directory {data}", "name the data directory with --data")
+        raise NotFoundError(f"there is no directory {data}", "specify the data directory with --data")
     os.chdir(data)
 
 
@@ -48,7 +48,7 @@ def _pinned(data: Path) -> DomainId:
     if installation is None:
         raise NotFoundError(
             f"no domain was founded in {data}",
-            "name the data directory with --data, or copied documents with --domain-directory and --domain",
+            "specify the data directory with --data, or copied documents with --domain-directory and --domain",
         )
     return _parsed(installation.domain)
 
@@ -59,7 +59,7 @@ def _parsed(digits: str) -> DomainId:
     except ValueError:
         domain = b""
     if len(digits) != _ID_DIGITS or len(domain) * 2 != _ID_DIGITS:
-        raise UsageError(f"{digits!r} is not a domain id", "give 64 hexadecimal digits, as keystead domain show prints")
+        raise UsageError(f"{digits!r} is not a domain id", "use the 64 hexadecimal digits from keystead domain show")
     return DomainId(domain)
 
 

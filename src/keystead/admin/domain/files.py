@@ -1,4 +1,4 @@
-"""Files for requests, signatures and approved requests.
+"""Reads and writes the files for change requests, signatures and approved requests.
 
 A request file contains exactly the bytes that are signed (``spec/change-request.md``), so ``ssh-keygen -Y sign`` works
 too.
@@ -29,7 +29,7 @@ _SECRET: Final = 0o600
 
 
 def read_request(path: Path) -> tuple[bytes, ChangeRequest]:
-    """Return a request as bytes and decoded; raises OperatorError."""
+    """Return a request file's raw bytes and its decoded request; raises OperatorError."""
     encoded = read(path)
     return encoded, _decoded(path, encoded, change_request.CODEC, "a change request")
 
@@ -40,7 +40,7 @@ def read_approved(path: Path) -> ApprovedRequest:
 
 
 def read_signatures(paths: Sequence[Path]) -> tuple[OperatorSignature, ...]:
-    """Return the signatures in the files, with the operators that they claim; raises OperatorError."""
+    """Return the signatures in these files with their claimed signers, unverified; raises OperatorError."""
     return tuple(_signature(path) for path in paths)
 
 
@@ -56,10 +56,10 @@ def write_secret(path: Path, content: bytes) -> None:
 
 def write_output(path: Path, content: bytes) -> None:
     """Write a new file for a command that has the option ``--output``; raises OperatorError if the file exists."""
-    write_new(path, content, advice="name another file with --output")
+    write_new(path, content, advice="choose another file with --output")
 
 
-def write_new(path: Path, content: bytes, mode: int = _PUBLIC, advice: str = "name another file") -> None:
+def write_new(path: Path, content: bytes, mode: int = _PUBLIC, advice: str = "choose another file") -> None:
     """Write a new file; raises OperatorError with the advice if it exists or cannot be written."""
     try:
         folders.write_new(path, content, mode)
@@ -86,7 +86,7 @@ def _signature(path: Path) -> OperatorSignature:
 
 
 def read(path: Path) -> bytes:
-    """Return the content of a file, up to the limit for documents; raises OperatorError."""
+    """Return the content of a file, reading at most one byte more than a document may have; raises OperatorError."""
     try:
         with path.open("rb") as file:
             return file.read(LIMIT + 1)
@@ -95,11 +95,14 @@ def read(path: Path) -> bytes:
 
 
 def read_of_role(path: Path) -> bytes:
-    """Return the content of a file in the folder of a role, who could place a link there; raises OperatorError."""
+    """Read a file in a service's directory, without following a symlink that the service may have planted.
+
+    Raises OperatorError.
+    """
     try:
         return folders.read_regular(path)
     except OSError as error:
-        raise NotFoundError(f"cannot read {path}: {error.strerror}", "check that this host has the role") from None
+        raise NotFoundError(f"cannot read {path}: {error.strerror}", "check that this host runs the service") from None
 
 
 def _decoded(path: Path, encoded: bytes, codec: DocumentCodec[T], what: str) -> T:

@@ -1,7 +1,7 @@
-"""Builds the request that removes hosts, and keeps a removal of lost members from blocking the domain.
+"""Builds the request that removes hosts, and prevents a removal of lost members from blocking the domain.
 
-Every remaining member must promise a change. So a request that declares one host lost, while another one is lost too,
-would wait forever and block all later requests.
+Every remaining member must promise a change. A request that declares one host lost while another is lost too would
+therefore wait forever and block all later requests.
 """
 
 import asyncio
@@ -24,13 +24,13 @@ from keystead.transport import coordinator_client
 from keystead.transport.unix import UnixNetwork, socket_path
 
 RECONNECT_TIMEOUT_SECONDS: Final = 15.0
-"""How long a coordinator that has just started or taken over may need to reach the modules that run."""
+"""How long a coordinator that has just started or become the leader may need to reach the running modules."""
 _POLL_INTERVAL_SECONDS: Final = 0.25
 _SEVERAL_HOSTS_LEVEL: Final = 4
 
 
 def read_host_history(view: DomainDirectory) -> hosts.HostHistory:
-    """Return how modules and services came into a domain, from its verified documents."""
+    """Return how each module and service joined the domain, according to its verified documents."""
     changes = (successor.request.change for _, successor in view.successors())
     return hosts.collect_history(verify_genesis(view.genesis), changes)
 
@@ -44,9 +44,9 @@ def build_host_removal(
     lost: bool,
     loses_keys: bool = False,
 ) -> RemoveHost:
-    """Return the change that removes some hosts, and the modules and services of no known host that ``also`` names.
+    """Return the change that removes the named hosts, and the unassigned modules and services in ``also``.
 
-    Raises FormatError for an unknown name, and ForbiddenError if customers' keys would be lost with the modules.
+    Raises FormatError for an unknown name, and ForbiddenError if customer keys would be lost with the modules.
     """
     known = hosts.assign_to_hosts(state, history)
     for name in names:
@@ -66,15 +66,15 @@ def _find_part(unassigned: Sequence[hosts.HostPart], name: str) -> hosts.HostPar
     found = found or [part for part in unassigned if name and part.id.hex().startswith(name.lower())]
     if len(found) != 1:
         choices = ", ".join(f"{part.name} ({short_id(part.id)})" for part in unassigned) or "there are none"
-        raise FormatError(f"--also {name!r} must match one of the modules and services of no known host: {choices}")
+        raise FormatError(f"--also {name!r} must match one module or service that is not assigned to a host: {choices}")
     return found[0]
 
 
 def require_format_level(state: DomainState, removal: RemoveHost, level: int, data: Path) -> None:
-    """Raise ForbiddenError if version 0.3.0 may still run, and could not read a request with so many operators."""
+    """Raise ForbiddenError if version 0.3.0 may still be running and could not read a request this large."""
     if len(removal.operators) <= MAX_OPERATORS_OF_ONE_HOST or level >= _SEVERAL_HOSTS_LEVEL:
         return
-    one_by_one = "remove one host after another"
+    one_by_one = "remove the hosts one at a time"
     raise ForbiddenError(
         f"this request removes {len(removal.operators)} services; until the upgrade is finished, the limit is "
         f"{MAX_OPERATORS_OF_ONE_HOST}",
@@ -83,16 +83,16 @@ def require_format_level(state: DomainState, removal: RemoveHost, level: int, da
 
 
 def declares_members_lost(change: DomainChange) -> TypeGuard[RemoveHost | RemoveMember]:
-    """Return whether a change removes members that are destroyed."""
+    """Return whether a change removes members and declares them destroyed."""
     return isinstance(change, RemoveHost | RemoveMember) and change.lost
 
 
 def check_remaining_members(
     view: DomainDirectory, change: RemoveHost | RemoveMember, data: Path, timeout_seconds: float
 ) -> None:
-    """Raise UnreachableError if members that remain after a removal stay unreachable until the timeout.
+    """Raise UnreachableError if any member that remains after the removal is unreachable until the timeout.
 
-    Does nothing if the coordinator does not answer, because then nothing can be installed either.
+    Does nothing if the coordinator does not respond, because then nothing can be installed either.
     """
     leaving = change.members if isinstance(change, RemoveHost) else (change.member,)
     missing = asyncio.run(_wait_for_members(view.state.active.difference(leaving), data, timeout_seconds))
@@ -105,7 +105,7 @@ def check_remaining_members(
     names = ", ".join(sorted(member.name for member in view.state.members if member.id in missing))
     raise UnreachableError(
         f"this change cannot be installed while {names} cannot be reached",
-        f"start what is missing; if it is permanently lost too, request this instead: {instead}",
+        f"start the missing modules; if they are permanently lost too, request this instead: {instead}",
     )
 
 
@@ -125,7 +125,7 @@ async def _wait_for_members(members: Collection[bytes], data: Path, timeout_seco
 
 
 def _format_removal(state: DomainState, history: hosts.HostHistory, leaving: Collection[bytes], data: Path) -> str:
-    """Return the command that removes these modules and services, with all else that their hosts have."""
+    """Return the command that removes these modules and services, and everything else on their hosts."""
     known = hosts.assign_to_hosts(state, history)
     words = sorted(name for name, parts in known.items() if any(part.id in leaving for part in parts))
     for part in hosts.find_unassigned(state, history):
@@ -134,7 +134,7 @@ def _format_removal(state: DomainState, history: hosts.HostHistory, leaving: Col
 
 
 def _format_recovery(state: DomainState, leaving: Collection[bytes], data: Path) -> str:
-    """Return the command that keeps all members but these."""
+    """Return the ``recover`` command that keeps all members except those in ``leaving``."""
     words: list[str] = []
     for member in sorted(state.members, key=lambda member: member.name):
         if member.id not in leaving:

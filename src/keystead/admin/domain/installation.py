@@ -1,4 +1,4 @@
-"""Installs approved requests: a module makes the domain token, and the coordinator brings it to every member."""
+"""Installs approved requests: a module creates the domain token, and the coordinator sends it to every member."""
 
 import asyncio
 from collections.abc import Sequence
@@ -18,9 +18,9 @@ from keystead.transport.unix import UnixNetwork
 def install_signed(
     data: Path, request: Path, signatures: Sequence[Path], key: Path | None, module: str | None, *, as_json: bool
 ) -> int:
-    """Install the request in a file, which is an approved one if there are no signatures beside it.
+    """Install the request in a file. If no signature files are given, the file must be an approved request.
 
-    ``module`` is the address of the module that makes the token.
+    ``module`` is the address of the module that creates the token.
     """
     if signatures:
         given = change_request.one_each(files.read_signatures(signatures))
@@ -79,16 +79,16 @@ def install(
 
 
 async def _install_token(approved: bytes, key: OperatorKey, modules: Sequence[str]) -> InstalledVersion:
-    from keystead.admin.rich_console import waiting  # noqa: PLC0415 - only who installs something waits for it
+    from keystead.admin.rich_console import waiting  # noqa: PLC0415 - rich is slow to import
 
-    with waiting("a module makes the token, the coordinator installs it"):
+    with waiting("creating the domain token and installing it on all members"):
         submission = sign_submission(await _make_token(approved, modules), state.operator_id(key.public), key)
         return await coordinator_client.install(UnixNetwork(), roles.address(roles.COORDINATOR), submission)
 
 
 async def _make_token(approved: bytes, modules: Sequence[str]) -> bytes:
-    """Return the token from the first module that can make it; raises a Refusal, or PeerUnavailable if none answers."""
-    failure: PeerUnavailable | Refusal = PeerUnavailable("no address of a module is known")
+    """Return the token from the first module that can create it; raises Refusal, or PeerUnavailable."""
+    failure: PeerUnavailable | Refusal = PeerUnavailable("no module address is known")
     for module in modules:
         try:
             answer = await peers.call_module(module, Propose(approved))

@@ -17,11 +17,12 @@ from keystead.host.roles import COORDINATOR, address
 from keystead.host.system import HostClock
 from keystead.host.terminal import Exit, show_json
 from keystead.identifiers import ModuleId
-from keystead.transport.coordinator_client import status as ask_status
+from keystead.transport.coordinator_client import status as query_status
 from keystead.transport.unix import UnixNetwork
 
 if TYPE_CHECKING:
-    from rich.text import Text  # noqa: TID251  # the type alone
+    # Imported only for type annotations.
+    from rich.text import Text  # noqa: TID251
 
 
 def show_domain(source: DomainSource, *, as_json: bool) -> int:
@@ -36,14 +37,14 @@ def show_domain(source: DomainSource, *, as_json: bool) -> int:
 
 
 def show_installation(data: Path, *, as_json: bool) -> int:
-    """Print the version that each member has; return WAITING while a change or a member is missing."""
+    """Print each member's domain version; return WAITING while a change is pending or a member is missing."""
     warnings = change_preview.state_warnings(read_domain(DomainSource(data=data)).state)
     enter(data.resolve())
     try:
-        report = status_report(asyncio.run(ask_status(UnixNetwork(), address(COORDINATOR))), warnings)
+        report = status_report(asyncio.run(query_status(UnixNetwork(), address(COORDINATOR))), warnings)
     except PeerUnavailable as error:
         raise UnreachableError(
-            f"the coordinator does not answer: {error}", "start keystead, or read the coordinator's log"
+            f"the coordinator does not respond: {error}", "start keystead, or read the coordinator's log"
         ) from None
     if as_json:
         show_json(report)
@@ -63,15 +64,15 @@ def show_history(source: DomainSource, *, as_json: bool) -> int:
 
 
 class StateReport(msgspec.Struct, frozen=True):
-    """``keystead domain show --json``."""
+    """The output of ``keystead domain show --json``."""
 
     domain: str
     version: int
     token_hash: str
     state: dict[str, tuple[str, ...]]
-    """Lines of the printed output by title."""
+    """The lines of the human-readable output, by section title."""
     warnings: tuple[str, ...]
-    """Losses that would be final."""
+    """Warnings about failures from which the domain could not recover."""
 
 
 class VersionReport(msgspec.Struct, frozen=True):
@@ -87,13 +88,13 @@ class VersionReport(msgspec.Struct, frozen=True):
 
 
 def state_report(state: DomainState, token: bytes) -> StateReport:
-    """Return the state for printing."""
+    """Convert a domain state to a report."""
     warnings = (*change_preview.state_warnings(state), *change_preview.final_loss_warnings(state))
     return StateReport(state.domain.hex(), state.version, token.hex(), change_preview.describe_state(state), warnings)
 
 
 def print_state(report: StateReport) -> None:
-    """Print the state for people."""
+    """Print the state in human-readable form."""
     console = plain_console()
     console.print(f"domain {report.domain}, version {report.version}")
     for title, lines in report.state.items():
@@ -109,12 +110,12 @@ def print_state(report: StateReport) -> None:
 
 
 def version_reports(versions: Iterable[tuple[DomainState, succession.Successor]]) -> list[VersionReport]:
-    """Return the versions for printing."""
+    """Return one report per domain version."""
     return [_version(before, successor) for before, successor in versions]
 
 
 def print_history(reports: list[VersionReport]) -> None:
-    """Print the versions for people, oldest first."""
+    """Print the versions as a table, oldest first."""
     table = table_of("version", "change", "signed by", "token made by", "token")
     for report in reports:
         table.add_row(
@@ -155,7 +156,7 @@ class MemberReport(msgspec.Struct, frozen=True):
 
 
 class StatusReport(msgspec.Struct, frozen=True):
-    """``keystead domain status --json``."""
+    """The output of ``keystead domain status --json``."""
 
     domain: str
     version: int
@@ -168,7 +169,7 @@ class StatusReport(msgspec.Struct, frozen=True):
 
 
 def status_report(status: Status, warnings: tuple[str, ...]) -> StatusReport:
-    """Combine the coordinator's answer with the risks of the domain's present state."""
+    """Combine the coordinator's status with the warnings about the domain's current state."""
     modules = [_member(module) for module in status.modules]
     installing = status.in_flight is not None
     waiting = [
@@ -182,7 +183,7 @@ def status_report(status: Status, warnings: tuple[str, ...]) -> StatusReport:
 
 
 def print_status(report: StatusReport, now: int) -> None:
-    """Print the report for people."""
+    """Print the report in human-readable form."""
     console = plain_console()
     console.print(f"domain {report.domain[:16]}, version {report.version} at every member")
     waiting = ", ".join(report.waiting_for) or "nobody"
@@ -193,7 +194,7 @@ def print_status(report: StatusReport, now: int) -> None:
         )
     elif report.waiting_for:
         console.print(f"waiting for {waiting}", style="yellow")
-    table = table_of("module", "id", "version", "state", "has done", "trouble")
+    table = table_of("module", "id", "version", "state", "progress", "problem")
     for module in report.modules:
         version = "" if module.version is None else str(module.version)
         state = "reachable" if module.reachable else styled("unreachable", "red")
@@ -232,5 +233,5 @@ def _done(member: MemberReport) -> "str | Text":
 
 def _trouble(member: MemberReport, now: int) -> str:
     since = "" if member.since is None else f", for {ago(member.since, now)}"
-    retry = "" if member.retry is None else f", tried again in {max(0, member.retry - now) / 1000:.1f} s"
+    retry = "" if member.retry is None else f", next retry in {max(0, member.retry - now) / 1000:.1f} s"
     return f"{member.trouble}{since}{retry}" if member.trouble else ""

@@ -1,4 +1,4 @@
-"""Requests of commands to the modules and the coordinator of a data directory."""
+"""Client through which commands query the modules and the coordinator of a data directory."""
 
 import asyncio
 from pathlib import Path
@@ -27,30 +27,30 @@ T = TypeVar("T", bound=messages.Answer)
 _WHICH: Final = "keystead rotation status lists the keys with damaged records"
 _OWNER: Final = "SELECT region, account FROM keys WHERE key_id = ?"
 _CARRIED: Final = "file:"
-"""Prefix of the address of an offline module: the path of a file with its answer."""
+"""An offline module's address is this prefix followed by the path of a file that contains its response."""
 
 
 class HostPeers:
-    """The modules and the coordinator of a data directory, contacted only when needed."""
+    """Client for the modules and the coordinator of a data directory. It connects only when needed."""
 
     def __init__(self, data: Path) -> None:
-        """Take the data directory, which relative addresses start from."""
+        """Create a client that resolves relative socket addresses against ``data``."""
         self._data = data.resolve()
 
     def member(self, address: str, name: str) -> state.Member:
-        """Return the module at an address as a member with this name."""
+        """Query the identity of the module at an address, and return it as a member with this name."""
         answer = self._answer(address, messages.Identify(), messages.PublicIdentity)
         public = IdentityPublic(ed25519=answer.ed25519, mldsa65=answer.mldsa65)
         return state.Member.of(name, public, answer.sealing, answer.slot)
 
     def modules(self) -> list[str]:
-        """Return the addresses of this host's modules, and of those that its link leads to."""
+        """Return the addresses of this host's modules, and of the remote modules reachable through its link."""
         folder = production.configuration_beside(self._data)
         others = folder and other_hosts.known(folder / production.HOSTS.name, self._data / DOMAIN)
         return [*map(address_of, read_roster(self._data)), *(others.modules if others else ())]
 
     def offers(self, dropping: bytes) -> dict[bytes, bytes]:
-        """Return the offers for dropping a domain key, by member id, of all modules that answer."""
+        """Return the offers for dropping a domain key from all modules that respond, by member ID."""
         found: dict[bytes, bytes] = {}
         for address in self.modules():
             try:
@@ -65,18 +65,18 @@ class HostPeers:
         return self._answer(address, messages.MakeOffer(dropping), messages.Offered).offer
 
     def attestation(self, address: str) -> bytes:
-        """Have the module at an address destroy its sealing keys; return its signed statement."""
+        """Tell the module at an address to destroy its sealing keys; return its signed attestation."""
         return self._answer(address, messages.AttestDestruction(), messages.Attested).attestation
 
     def receipt(self, address: str, question: messages.SignReceipt) -> messages.ReceiptSigned:
-        """Return the signature of the module at an address under a key's shredding receipt."""
+        """Request a module's signature on a key's shredding receipt."""
         return self._answer(address, question, messages.ReceiptSigned)
 
     def damage(self, key: str) -> change_request.DamagedKey:
-        """Return the damage that a module finds in a key, given by id or ARN.
+        """Return the damage that a module finds in a key, given by ID or ARN.
 
-        Raises NotFoundError if the key does not exist or is not damaged, RetiredKey if its domain key is retired,
-        PeerUnavailable if no module answers.
+        Raises NotFoundError if the key does not exist or is not damaged, RetiredKey if its domain key is retired, and
+        PeerUnavailable if no module responds.
         """
         key_id = key_id_from_arn(key) or KeyId(key)
         arn, record = asyncio.run(_record(repository_of(self._data), key_id))
@@ -88,7 +88,7 @@ class HostPeers:
             if found.key is not None and not found.versions:
                 raise NotFoundError(f"{found.key} is not damaged", _WHICH)
             return change_request.DamagedKey(found.key or arn, found.versions)
-        raise PeerUnavailable("no module answers")
+        raise PeerUnavailable("no module responds")
 
     def in_flight(self) -> bytes:
         """Return the hash of the domain token that is being installed; raises FormatError if there is none."""
@@ -98,7 +98,7 @@ class HostPeers:
         return found.in_flight_hash
 
     def find_modules(self, name: str) -> list[bytes]:
-        """Return the ids of the modules with this name, also of those that the token being installed adds."""
+        """Return the IDs of the modules with this name, including any that the pending token adds."""
         found = asyncio.run(coordinator_client.status(unix.UnixNetwork(), self._reachable(address_of(COORDINATOR))))
         return [module.module for module in found.modules if module.name == name]
 
@@ -130,12 +130,12 @@ async def _record(repository: str, key_id: KeyId) -> tuple[str, KeyRecord]:
 
 
 def modules_here() -> list[str]:
-    """Return the addresses of the modules; the data directory is the working directory."""
+    """Return the addresses of this host's modules. The working directory must be the data directory."""
     return [address_of(name) for name in read_roster(Path())]
 
 
 async def call_module(address: str, request: messages.Request) -> messages.Answer:
-    """Return a module's answer; raises its Refusal, or PeerUnavailable."""
+    """Send a request to a module and return the response; raises the module's Refusal, or PeerUnavailable."""
     client = module_client.ModuleClient(unix.UnixNetwork(), address, SystemRandomness())
     async with module_client.running(client):
         return await client.control(request)

@@ -1,4 +1,4 @@
-"""Writes requests to change the domain, and checks requests and their signatures."""
+"""Creates domain change requests, and validates requests and their signatures."""
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -22,7 +22,7 @@ from keystead.primitives.randomness import SystemRandomness
 
 _NONCE = 16
 MakeChange: TypeAlias = Callable[[DomainState, peers.HostPeers], change_request.DomainChange]
-"""Makes a change of the current state; raises FormatError for a name or id that the domain does not have."""
+"""Builds a change from the current state; raises FormatError for a name or ID that is not in the domain."""
 
 
 class RequestOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -30,13 +30,12 @@ class RequestOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     output: Path | None
     lifetime: int
-    """Milliseconds."""
     sign_with: tuple[Path, ...]
     as_json: bool
     folder: Path = Path()
-    """Folder for the request if no file is named."""
+    """Where to write the request if no output file is given."""
     fingerprints: tuple[str, ...] = ()
-    """Fingerprints that a person has compared; no others are accepted if there are any."""
+    """Fingerprints that the user has verified. If any are given, the change must have exactly these."""
 
     @classmethod
     def from_arguments(
@@ -59,7 +58,7 @@ class RequestOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RequestReport(msgspec.Struct, frozen=True):
-    """``keystead operator show --json``."""
+    """The output of ``keystead operator show --json``."""
 
     domain: str
     changes_version: int
@@ -70,12 +69,12 @@ class RequestReport(msgspec.Struct, frozen=True):
     sections: tuple[Section, ...]
     warnings: tuple[str, ...]
     fingerprint: str
-    """That of the request itself, which is the same for all who sign it."""
+    """Fingerprint of the request itself. Every signer must see the same one."""
     compare: tuple[Comparison, ...]
 
 
 def request_change(source: documents.DomainSource, make_change: MakeChange, options: RequestOptions) -> int:
-    """Write a request for a change, or sign and install it at once."""
+    """Write a change request to a file or, with ``--sign-with``, sign and install it immediately."""
     view = documents.read_domain(source)
     try:
         change = make_change(view.state, peers.HostPeers(source.data))
@@ -97,7 +96,7 @@ def request_host_removal(
     lost: bool,
     loses_keys: bool,
 ) -> int:
-    """Write one request that removes some hosts, or sign and install it at once."""
+    """Request the removal of one or more hosts, as ``request_change`` does."""
     view = documents.read_domain(source)
     history = host_removal.read_host_history(view)
     try:
@@ -112,13 +111,13 @@ def request_host_removal(
 def request_member(
     source: documents.DomainSource, name: str, address: str, role: MemberRole, options: RequestOptions
 ) -> int:
-    """Write a request to add the module at an address, or sign and install it at once."""
+    """Request the addition of the module at an address, as ``request_change`` does."""
     view = documents.read_domain(source)
     try:
         member = msgspec.structs.replace(peers.HostPeers(source.data).member(address, name), role=role)
     except (PeerUnavailable, Refusal) as error:
         raise error_kind(error)(
-            f"no security module answers at {address}: {error}", "check the address, and that the module is running"
+            f"no security module responds at {address}: {error}", "check the address, and that the module is running"
         ) from None
     print_message(describe_member(member))
     return write_request(source, view, change_request.AddMember(member), options)
@@ -127,7 +126,7 @@ def request_member(
 def write_request(
     source: documents.DomainSource, view: DomainDirectory, change: change_request.DomainChange, options: RequestOptions
 ) -> int:
-    """Write a request for a change of this state, or sign and install it at once."""
+    """Write the request for an already built change or, with ``--sign-with``, sign and install it."""
     expires = HostClock().now() + options.lifetime
     request = change_request.ChangeRequest(
         view.state.domain, view.hash, change, expires, SystemRandomness().token(_NONCE)
@@ -151,7 +150,7 @@ def write_request(
     else:
         print_request(report)
     if source.directory is None and host_removal.declares_members_lost(change):
-        try:  # before a quorum spends its time on signing
+        try:  # warn before a quorum spends time signing it
             host_removal.check_remaining_members(view, change, source.data, timeout_seconds=0)
         except UnreachableError as error:
             print_message(error.problem, error.next_step)
@@ -160,30 +159,30 @@ def write_request(
 
 
 def _require_compared(found: ChangePreview, fingerprints: Sequence[str]) -> None:
-    """Raise ForbiddenError unless people have compared exactly these fingerprints."""
+    """Raise ForbiddenError unless the change has exactly the fingerprints that the user verified."""
     if {"".join(one.split()) for one in fingerprints} != {one.fingerprint for one in found.comparisons}:
         shown = (
             ", ".join(f"{one.what} has {one.fingerprint}" for one in found.comparisons) or "it adds nothing to compare"
         )
         raise ForbiddenError(
             f"the change does not have the fingerprint that you compared: {shown}",
-            "find out who has changed it on its way, and copy it again",
+            "find out who modified it in transit, and copy it again",
         )
 
 
 def _compare(found: ChangePreview) -> None:
-    """Print the fingerprints, and have the person at the terminal compare them; raises ForbiddenError.
+    """Print the fingerprints, and ask the user to confirm each one; raises ForbiddenError.
 
-    Without a terminal, the change is signed as version 0.2 did: programs pass the fingerprints.
+    Without a terminal, the change is signed unconfirmed, as in version 0.2. Scripts should pass ``--fingerprint``.
     """
     for one in found.comparisons:
         print_message(comparison_line(one))
-        if confirm("Is it the same there?") is False:
-            raise ForbiddenError("nothing was signed", "find out who has changed it on its way, and copy it again")
+        if confirm("Do the fingerprints match?") is False:
+            raise ForbiddenError("nothing was signed", "find out who modified it in transit, and copy it again")
 
 
 def comparison_line(one: Comparison) -> str:
-    """Return what to compare, with what."""
+    """Return the line that tells the user which fingerprint to compare, and where to find the original."""
     return f"compare {one.what}: {one.fingerprint}, as printed by {one.printed_by}"
 
 
@@ -197,13 +196,14 @@ def _sign_and_install(
     if not signed.is_quorum:
         print_signers(view.state, signed)
         raise ForbiddenError(
-            "these signatures are not a quorum", "omit --sign-with, and have the other operators sign the request file"
+            "these signatures do not form a quorum",
+            "omit --sign-with, and have the other operators sign the request file",
         )
     return installation.install(source.data, approved, signers[0], None, as_json=options.as_json)
 
 
 def read_difference(view: DomainDirectory, request: change_request.ChangeRequest) -> ChangePreview:
-    """Return the difference that a request makes; raises OperatorError if it is for another state, or invalid."""
+    """Return what a request would change; raises OperatorError if it is invalid or for another domain state."""
     if request.domain != view.state.domain:
         raise ForbiddenError(
             "the request is for another domain", "use the documents of that domain, with --data or --domain-directory"
@@ -218,18 +218,18 @@ def read_difference(view: DomainDirectory, request: change_request.ChangeRequest
         history = host_removal.read_host_history(view) if removes_hosts else NO_HISTORY
         return preview_change(view.state, request, history)
     except Refusal as refusal:
-        raise ForbiddenError(f"modules will refuse this request: {refusal}", "write another request") from None
+        raise ForbiddenError(f"the modules will reject this request: {refusal}", "write another request") from None
 
 
 def read_signers(view: DomainDirectory, approved: change_request.ApprovedRequest) -> approval.ApprovalProgress:
-    """Return who signed a request, and whether that is a quorum; raises OperatorError if modules will refuse it."""
+    """Return who signed a request, and whether they form a quorum; raises OperatorError if it is invalid."""
     request = change_request.CODEC.decode(approved.request)
     read_difference(view, request)
     try:
         return approval.approval_progress(view.state, view.hash, request, approved, HostClock().now())
     except Refusal as refusal:
         raise ForbiddenError(
-            f"modules will refuse this request: {refusal}", "leave out the wrong signature, or write a new request"
+            f"the modules will reject this request: {refusal}", "omit the invalid signature, or write a new request"
         ) from None
 
 
@@ -243,7 +243,7 @@ def print_signers(state: DomainState, signed: approval.ApprovalProgress) -> None
 
 
 def request_report(state: DomainState, request: change_request.ChangeRequest, found: ChangePreview) -> RequestReport:
-    """Return the request for printing."""
+    """Convert a request and its preview to a report."""
     rule = rule_text.format_rule(state.rules.for_kind(request.kind), state)
     return RequestReport(
         request.domain.hex(),
@@ -260,7 +260,7 @@ def request_report(state: DomainState, request: change_request.ChangeRequest, fo
 
 
 def print_request(report: RequestReport) -> None:
-    """Print the changes for people: removed lines in red, added ones in green."""
+    """Print the change as a diff, with removed lines in red and added lines in green."""
     console = plain_console()
     console.print(report.what, style="bold")
     console.print(f"request {report.fingerprint}")

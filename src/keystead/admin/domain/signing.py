@@ -1,4 +1,4 @@
-"""Signs with an operator's key: from a file, with or without a passphrase, from ssh-agent, or on a FIDO device."""
+"""Signs with an operator's key, which can be in a file (with or without a passphrase), ssh-agent or a FIDO device."""
 
 import subprocess
 from pathlib import Path
@@ -23,7 +23,7 @@ from keystead.primitives.openssh import OperatorKey, OperatorPublic, dearmor, si
 
 PROGRAM: Final = "ssh-keygen"
 PATIENCE: Final = 120.0
-"""Seconds for the person to enter a passphrase or touch the device."""
+"""Time for the user to enter a passphrase or touch the device."""
 _OPENSSH: Final = b"-----BEGIN OPENSSH PRIVATE KEY-----"
 
 
@@ -32,8 +32,8 @@ def sign_with_ssh_keygen(key: Path, namespace: str, message: bytes, *, in_agent:
 
     ``key`` is a private key file, or the public key file of a key in ssh-agent.
 
-    Raises PeerUnavailable if ssh-keygen does not sign, FormatError for an unsupported kind of key, SignatureError for
-    an invalid signature. It is verified here, because the device is still at hand.
+    Raises PeerUnavailable if ssh-keygen fails, FormatError for an unsupported key type, and SignatureError for an
+    invalid signature. The signature is verified immediately, while the user still has the device at hand.
     """
     command = (PROGRAM, "-q", *(("-U",) if in_agent else ()), "-Y", "sign", "-n", namespace, "-f", str(key))
     try:
@@ -41,11 +41,11 @@ def sign_with_ssh_keygen(key: Path, namespace: str, message: bytes, *, in_agent:
             command, input=message, stdout=subprocess.PIPE, check=False, timeout=PATIENCE
         )
     except FileNotFoundError:
-        raise PeerUnavailable("ssh-keygen of OpenSSH is not installed") from None
+        raise PeerUnavailable("ssh-keygen (OpenSSH) is not installed") from None
     except subprocess.TimeoutExpired:
-        raise PeerUnavailable("there was no confirmation in time") from None
+        raise PeerUnavailable("timed out waiting for the passphrase or a touch") from None
     if ended.returncode:
-        raise PeerUnavailable("ssh-keygen did not sign")
+        raise PeerUnavailable("ssh-keygen failed")
     signature = dearmor(ended.stdout.decode("ascii", "replace"))
     verify_sshsig(signer_of(namespace, signature), namespace, message, signature)
     return signature
@@ -67,17 +67,17 @@ def _loaded(path: Path, content: bytes) -> OperatorKey:
 
 
 def key_of_person(data: Path, key: Path | None) -> OperatorKey:
-    """Return the key in the file, by default the key of the person who ran the first start; raises OperatorError."""
+    """Load the key in the ``key`` file, by default the first operator's key; raises OperatorError."""
     if key is None and endpoint.has_own_roles(data) and not (data / operator_key_file(PERSON)).exists():
-        raise UsageError("an operator signs this command, and this host keeps no such key", "name yours with --key")
+        raise UsageError("this command needs an operator's key, and this host has none", "specify yours with --key")
     return load_key(data.resolve() / operator_key_file(PERSON) if key is None else key)
 
 
 def submitting_key(data: Path, key: Path | None) -> OperatorKey:
-    """Return the key of whoever submits what others approved; raises OperatorError.
+    """Load the key of the operator who submits an approved request; raises OperatorError.
 
-    By default that is the person who ran the first start, or on a production host the coordinator, which submits
-    nothing that it could not submit by itself.
+    The default is the first operator's key or, on a production host, the coordinator's. That gives the coordinator no
+    new power, since it could submit the request itself.
     """
     if key is None and not (data / operator_key_file(PERSON)).exists():
         of_role = data.resolve() / operator_key_file(COORDINATOR)
@@ -86,15 +86,15 @@ def submitting_key(data: Path, key: Path | None) -> OperatorKey:
 
 
 def signed_with_file(path: Path, encoded: bytes) -> bytes:
-    """Sign with a key file; ssh-keygen signs if the key has a passphrase or is on a device. Raises OperatorError."""
+    """Sign with a key file, through ssh-keygen if it has a passphrase or is a FIDO key. Raises OperatorError."""
     content = _read(path)
     if not content.startswith(_OPENSSH):
-        raise ForbiddenError(f"{path} is not an OpenSSH private key file", "name the private key file, not its .pub")
+        raise ForbiddenError(f"{path} is not an OpenSSH private key file", "specify the private key, not the .pub file")
     try:
         return OperatorKey.load(content).sign(NAMESPACE, encoded)
     except FormatError:
         return _signed_by_ssh_keygen(
-            path, encoded, "give its passphrase or touch the device when ssh-keygen asks, or use --agent"
+            path, encoded, "enter its passphrase or touch the device when ssh-keygen asks, or use --agent"
         )
 
 
@@ -116,11 +116,11 @@ def _signed_by_ssh_keygen(key: Path, encoded: bytes, next_step: str, *, in_agent
             f"sign again and touch the device; {key} must belong to the key on it",
         ) from None
     except (PeerUnavailable, Refusal) as error:
-        raise error_kind(error)(f"{key} did not sign: {error}", next_step) from None
+        raise error_kind(error)(f"cannot sign with {key}: {error}", next_step) from None
 
 
 def _read(path: Path) -> bytes:
     try:
         return to_utf8(path.read_bytes())
     except OSError as error:
-        raise NotFoundError(f"cannot read {path}: {error.strerror}", "name the key file of an operator") from None
+        raise NotFoundError(f"cannot read {path}: {error.strerror}", "specify an operator's key file") from None

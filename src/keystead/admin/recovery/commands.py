@@ -1,4 +1,4 @@
-"""``keystead recovery``: commands of the recovery member."""
+"""``keystead recovery``: creates the recovery member, maintains it, and recovers a domain with it."""
 
 import os
 import sys
@@ -31,9 +31,9 @@ from keystead.primitives import process, secret, self_test
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.security_module.state import module_file, root_slot, store
 
-_ONE_LINE: Final = "name a text file with one line"
+_ONE_LINE: Final = "specify a text file with one line"
 LEAST: Final = 16
-"""Minimum number of characters: whoever finds the medium can try any number of passphrases."""
+"""In characters. Anyone who finds the medium can try an unlimited number of passphrases offline."""
 _NEXT: Final = "keystead domain show lists the members"
 
 
@@ -42,7 +42,7 @@ class Medium(msgspec.Struct, frozen=True):
 
     directory: Path
     passphrase_file: Path | None
-    """None: the passphrase is asked for on the terminal."""
+    """None to prompt for the passphrase on the terminal."""
 
 
 def read_passphrases(file: Path | None) -> tuple[secret.Secret, ...]:
@@ -61,7 +61,7 @@ def read_passphrases(file: Path | None) -> tuple[secret.Secret, ...]:
 def choose_passphrase(file: Path | None) -> secret.Secret:
     """Return a new passphrase, from a file or typed twice; raises OperatorError if it is too weak."""
     if file is None:
-        text = _typed(f"Passphrase for the recovery member, {LEAST} characters at least: ")
+        text = _typed(f"Passphrase for the recovery member, at least {LEAST} characters: ")
         if _typed("Repeat the passphrase: ") != text:
             raise ForbiddenError("the two passphrases differ", "run the same command again")
     else:
@@ -72,14 +72,14 @@ def choose_passphrase(file: Path | None) -> secret.Secret:
         )
     if len(text) < LEAST:
         raise ForbiddenError(
-            f"the passphrase has fewer than {LEAST} characters", "choose a longer one, such as six words by dice"
+            f"the passphrase has fewer than {LEAST} characters", "choose a longer one, such as six random words"
         )
     return _secret(text)
 
 
 def _typed(question: str) -> str:
     if not sys.stdin.isatty():
-        raise UsageError("cannot ask for the passphrase without a terminal", "name a file with --passphrase-file")
+        raise UsageError("cannot ask for the passphrase without a terminal", "specify a file with --passphrase-file")
     return getpass(question)
 
 
@@ -106,10 +106,10 @@ def _secret(text: str) -> secret.Secret:
 
 
 def recovery_member(state: DomainState, name: str | None, former: AbstractSet[ModuleId] = frozenset()) -> Member:
-    """Return the recovery member with this name, by default the only one, with the role of an active member.
+    """Return the named recovery member, by default the only one, with its member role changed to active.
 
-    During a recovery it can already be active, and the only member. Then ``former`` has to name it, which has the ids
-    of members that were recovery members in earlier versions. Raises OperatorError.
+    Partway through a recovery, it can already be active and the only member. It must then be in ``former``, the IDs of
+    the recovery members of earlier domain versions. Raises OperatorError.
     """
     returning = frozenset(member.id for member in state.members if member.role is MemberRole.RECOVERY)
     returning = returning or (state.active if state.active <= former else frozenset())
@@ -117,14 +117,14 @@ def recovery_member(state: DomainState, name: str | None, former: AbstractSet[Mo
     if not known:
         raise NotFoundError("the domain has no such recovery member", _NEXT)
     if len(known) > 1:
-        raise ForbiddenError("the domain has several recovery members", f"name one with --member; {_NEXT}")
+        raise ForbiddenError("the domain has several recovery members", f"choose one with --member; {_NEXT}")
     return msgspec.structs.replace(known[0], role=MemberRole.ACTIVE)
 
 
 def create_modules(data: Path, state: DomainState) -> list[Member]:
-    """Return new modules as members: those that an earlier command created, or else as many as a first start does.
+    """Return the new modules as members, each in its own directory.
 
-    Each is in its own directory.
+    Reuses the modules that an earlier run created. Otherwise creates as many as a first start does.
     """
     known = {holder.module for holder in state.holders}
     names = sorted({slot.parent.name for slot in data.glob(f"module-*/{roles.ROOT_SLOT_FILES}")})
@@ -137,16 +137,16 @@ def create_modules(data: Path, state: DomainState) -> list[Member]:
 
 
 def _module_in(directory: Path) -> Member:
-    """Return the module in a directory as a member; create it in a directory that does not exist."""
+    """Return the module in a directory as a member, creating the module if the directory does not exist."""
     disk, randomness = system.HostDisk(directory), SystemRandomness()
     identity = store.open_state_store(root_slot.FileRootSlot(disk, randomness), disk, randomness).identity
     return Member.of(directory.name, identity.signing.public, identity.sealing.public, identity.slot)
 
 
 def new_modules(data: Path, state: DomainState, approved: ApprovedRequest) -> list[str]:
-    """Return the new modules that an approved step of a recovery admits.
+    """Return the names of the new modules that an approved recovery step admits.
 
-    Raises OperatorError if it is no such step, or if they are not in the data directory.
+    Raises OperatorError if the request is not a recovery step, or if the modules are not in the data directory.
     """
     change = change_request.CODEC.decode(approved.request).change
     if isinstance(change, change_request.ChangePlacement):
@@ -157,7 +157,7 @@ def new_modules(data: Path, state: DomainState, approved: ApprovedRequest) -> li
     for name in names:
         if not (data / name / module_file.NAME).is_file():
             raise NotFoundError(
-                f"there is no {name} in {data}", "name the data directory on which keystead recovery begin ran"
+                f"there is no {name} in {data}", "specify the data directory on which keystead recovery begin ran"
             )
     return names
 
@@ -189,7 +189,7 @@ def write_attestation(medium: Medium, source: DomainSource, output: Path, *, as_
 
 
 def begin_recovery(data: Path, name: str | None, options: RequestOptions) -> int:
-    """Create new modules, and write the next request towards a domain with them and the recovery member alone."""
+    """Create new modules, and write the next request toward a domain of only them and the recovery member."""
     source = DomainSource(data=data)
     view = read_domain(source)
     former = {
@@ -203,7 +203,7 @@ def begin_recovery(data: Path, name: str | None, options: RequestOptions) -> int
 
 
 def finish_recovery(data: Path, approved: Path, medium: Medium, *, as_json: bool) -> int:
-    """Have the recovery member install an approved request of a recovery. The last one lets the new modules join."""
+    """Install an approved recovery step on the recovery member. The last step lets the new modules join."""
     request, view = files.read_approved(approved), read_domain(DomainSource(data=data))
     names = new_modules(data.resolve(), view.state, request)
     documents = Documents(system.HostDisk(data.resolve() / data_directory.DOMAIN, public=True))
@@ -214,7 +214,7 @@ def finish_recovery(data: Path, approved: Path, medium: Medium, *, as_json: bool
     if as_json:
         show_json({"installed": version, "modules": names})
     elif names:
-        show(f"version {version} goes on with {', '.join(names)}")
+        show(f"version {version} continues with {', '.join(names)}")
     else:
         show(f"version {version} is installed at the recovery member, and new modules cannot join yet")
     start, continue_ = (
@@ -226,14 +226,14 @@ def finish_recovery(data: Path, approved: Path, medium: Medium, *, as_json: bool
 
 
 def _harden() -> None:
-    """Harden this process for private keys, like that of a security module."""
+    """Harden this process as a security module does, because it handles private keys."""
     process.harden_process(strict=False)
     self_test.run()
 
 
 @contextmanager
 def _opened(medium: Medium, view: DomainDirectory) -> Iterator[RecoveryMember]:
-    """Open the member; its refusals become OperatorErrors."""
+    """Open the recovery member, and convert its Refusal exceptions to OperatorError."""
     _harden()
     with open_member(
         medium.directory, view, matching_passphrase(medium.directory, read_passphrases(medium.passphrase_file))
@@ -242,14 +242,15 @@ def _opened(medium: Medium, view: DomainDirectory) -> Iterator[RecoveryMember]:
             yield member
         except Refusal as refusal:
             raise ForbiddenError(
-                f"the recovery member refuses: {refusal}", "compare keystead domain show and keystead domain history"
+                f"the recovery member rejected the request: {refusal}",
+                "compare keystead domain show and keystead domain history",
             ) from None
 
 
 def _lock(data: Path) -> IO[bytes]:
-    """Lock the data directory against ``keystead up`` until the file is closed.
+    """Lock the data directory against ``keystead up`` until the returned file is closed.
 
-    Raises ForbiddenError if the service runs, or the directory is another user's.
+    Raises ForbiddenError if Keystead is running, or if the directory belongs to another user.
     """
     directory = data_directory.service_directory(data.resolve())
     folders.require_own(directory)
@@ -257,7 +258,7 @@ def _lock(data: Path) -> IO[bytes]:
 
 
 def _write(output: Path, answer: Answer, request: Sequence[str], *, as_json: bool) -> None:
-    """Write an answer of the member to a file, in the format that modules use on sockets."""
+    """Write the member's response to a file, in the format that modules use on sockets."""
     files.write_output(output, encode_reply(GREETING_CALL, answer))
     if as_json:
         fingerprint = {"fingerprint": answer.fingerprint} if isinstance(answer, PublicIdentity) else {}

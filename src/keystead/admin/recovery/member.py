@@ -1,6 +1,6 @@
-"""A recovery member, which runs the code of a security module within one command.
+"""The recovery member, which runs a security module's code for the duration of one command.
 
-Its medium may be removed at any moment, so every promise is durable before anybody sees it.
+Its medium can be unplugged at any moment, so every promise is stored durably before it is published.
 """
 
 from collections.abc import Iterator, Sequence
@@ -21,15 +21,15 @@ from keystead.services.security_module.state import module_file, root_slot, stor
 
 
 class RecoveryMember:
-    """A member that has installed the newest version of the domain."""
+    """An opened recovery member that has installed the newest domain version."""
 
     def __init__(self, state_store: store.StateStore, installed: Membership) -> None:
-        """Take its parts; use ``open_member`` or ``create_member``."""
+        """Wrap an opened state store. Use ``open_member`` or ``create_member`` instead of calling this directly."""
         self._state_store = state_store
         self._installed = installed
 
     def identity(self) -> PublicIdentity:
-        """Return its public keys."""
+        """Return the member's public keys."""
         identity = self._state_store.identity
         public = identity.signing.public
         return PublicIdentity(
@@ -37,18 +37,18 @@ class RecoveryMember:
         )
 
     def offer(self) -> Offered:
-        """Return its next sealing key for a renewal; raises a Refusal if it is not a member."""
+        """Return the member's next public sealing key, for a renewal; raises Refusal if it is not in the domain."""
         return Offered(self._installed.offer(b""))
 
     def attestation(self) -> Attested:
-        """Return its signed statement that its former sealing keys are destroyed; raises a Refusal if it is active."""
+        """Return a signed statement that the old sealing keys are destroyed; raises Refusal if the member is active."""
         return Attested(self._installed.attest_destruction())
 
     def succeed(self, approved: ApprovedRequest, documents: Documents) -> int:
-        """Install an approved request at this member alone, publish the documents, and return the version.
+        """Install an approved request on this member alone, publish the documents, and return the new version.
 
-        Each step is durable, so that the same request can be continued after an interruption. If this raises a Refusal,
-        nothing was published.
+        Each step is durable, so the same request can be resumed after an interruption. If this raises Refusal, nothing
+        was published.
         """
         now, version = HostClock().now(), self._installed.current.state.version + 1
         token = documents.begun
@@ -56,14 +56,14 @@ class RecoveryMember:
             token = self._installed.propose(change_request.APPROVED_CODEC.encode(approved), now)
             documents.begin(token)
         elif BODY_CODEC.decode(CODEC.decode(token).body).approved != approved:
-            raise PromiseBroken("it has promised what another request asked for, which must be finished")
+            raise PromiseBroken("it has already promised a different request, which must be finished first")
         promise = self._installed.promise(token, None, now)
         documents.publish(version, token, {self._state_store.identity.id: promise})
         self._installed.ingest(token, (promise,), b"", now)
         return version
 
     def follow(self, view: DomainDirectory) -> None:
-        """Install all newer versions in the documents; raises OperatorError if they do not follow the member's own."""
+        """Install all newer domain versions; raises OperatorError if they do not continue the member's history."""
         try:
             self._installed.adopt(view.genesis)
             for predecessor, successor in view.successors():
@@ -77,7 +77,7 @@ class RecoveryMember:
             ) from None
         except Refusal as refusal:
             raise ForbiddenError(
-                f"the recovery member does not follow the domain's documents: {refusal}",
+                f"the recovery member cannot install the domain's documents: {refusal}",
                 "copy the domain directory again",
             ) from None
         if self._installed.current.hash != view.hash:
@@ -96,13 +96,13 @@ class RecoveryMember:
 def create_member(medium: Path, view: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
     """Create a member on an empty medium, or open an existing one; raises OperatorError."""
     if medium.exists() and not (medium / module_file.NAME).is_file() and (not medium.is_dir() or any(medium.iterdir())):
-        raise ForbiddenError(f"{medium} is not empty", "name a new directory, such as one on a removable medium")
+        raise ForbiddenError(f"{medium} is not empty", "choose a new directory, such as one on a removable medium")
     with _wake(medium, view, passphrase) as member:
         yield member
 
 
 def matching_passphrase(medium: Path, passphrases: Sequence[Secret]) -> Secret:
-    """Return the passphrase that opens the medium; the first one if none does."""
+    """Return the candidate passphrase that opens the medium, or the first one if none does."""
     first, *others = passphrases
     for other in others:
         with suppress(OperatorError):
@@ -117,7 +117,7 @@ def open_member(medium: Path, view: DomainDirectory, passphrase: Secret) -> Iter
     """Open the member on a medium; raises OperatorError."""
     if not (medium / module_file.NAME).is_file():
         raise NotFoundError(
-            f"there is no recovery member in {medium}", "name the directory that keystead recovery make created"
+            f"there is no recovery member in {medium}", "specify the directory that keystead recovery make created"
         )
     with _wake(medium, view, passphrase) as member:
         yield member
