@@ -119,7 +119,7 @@ def test_evidence_survives_a_restart_and_only_the_operator_accepts_the_loss(tmp_
 
         (superseded,) = data.glob("coordinator/journal/*.superseded")
         conflicting = keystead("repository", "recover", "--from", str(superseded), "--data", str(data))
-        assert "changes that cannot be put back: 1" in conflicting.stderr  # the key has recorded a use since
+        assert "changes that cannot be recovered: 1" in conflicting.stderr  # the key has recorded a use since
 
 
 def test_a_change_that_only_a_cut_off_primary_had_is_harmless(tmp_path):

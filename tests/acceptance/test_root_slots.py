@@ -54,7 +54,7 @@ def test_modules_without_a_root_secret_on_disk_serve_and_survive_kills(tmp_path:
         assert "every key is lost for good" in warning
         assert warning in keystead("domain", "status", "--data", str(service.data)).stdout
         response = backed_up(service, "memory.backup")
-        assert "it cannot be used alone" in response
+        assert "the backup cannot be used alone" in response
         assert "can decrypt every key" not in response
         with loaded(service, SEED) as load:
             for name, other in (tuple(both), tuple(both)[::-1]):

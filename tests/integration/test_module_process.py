@@ -133,7 +133,7 @@ def test_identifying_an_unreachable_module_fails(tmp_path: Path) -> None:
     """The error says what to check."""
     response = keystead("identify", f"unix:{tmp_path / 'socket'}")
     assert (response.returncode, response.stdout) == (4, "")
-    assert "no security module answers at" in response.stderr
+    assert "no security module responds at" in response.stderr
 
 
 @pytest.mark.slow

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from keystead.bootstrap.configured import pinned_domain
+from keystead.bootstrap.runtime.trust_anchors import pinned_domain
 from keystead.core import metrics
 from keystead.core.protocols.module_session.messages import Identify
 from keystead.errors import PeerUnavailable, Refusal

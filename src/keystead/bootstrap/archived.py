@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 
-from keystead.bootstrap.configured import trusted_key
+from keystead.bootstrap.runtime.trust_anchors import trusted_key
 from keystead.core.audit.archiving import Retention
 from keystead.core.ports import ChannelHandler, Clock, Network
 from keystead.errors import Refusal

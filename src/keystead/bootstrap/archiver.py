@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from keystead.bootstrap.configured import operator_identity, sockets_like
+from keystead.bootstrap.configured import operator_identity
+from keystead.bootstrap.runtime.socket_discovery import sockets_like
 from keystead.bootstrap.serving import Log, run, until_stopped
 from keystead.bootstrap.watched import watched
 from keystead.core.protocols.monitoring import Report

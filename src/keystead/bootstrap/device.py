@@ -4,7 +4,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from keystead.bootstrap.configured import pinned_domain
+from keystead.bootstrap.runtime.trust_anchors import pinned_domain
 from keystead.bootstrap.serving import Log, run, until_stopped
 from keystead.bootstrap.watched import watched
 from keystead.core.ports import Disk

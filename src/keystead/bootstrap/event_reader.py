@@ -7,7 +7,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from keystead.bootstrap.configured import pinned_domain, sockets_like
+from keystead.bootstrap.runtime.socket_discovery import sockets_like
+from keystead.bootstrap.runtime.trust_anchors import pinned_domain
 from keystead.bootstrap.serving import Log, run, until_stopped
 from keystead.bootstrap.watched import watched
 from keystead.core.audit.archiving import Retention

@@ -8,7 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from keystead.bootstrap.configured import operator_identity, pinned_domain, tcp_address
+from keystead.bootstrap.configured import operator_identity, tcp_address
+from keystead.bootstrap.runtime.trust_anchors import pinned_domain
 from keystead.bootstrap.serving import Log, run, until_stopped
 from keystead.bootstrap.watched import watched
 from keystead.core import metrics, ports, text

@@ -7,7 +7,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from keystead.bootstrap.configured import LOOK, operator_identity, pinned_domain, tcp_address
+from keystead.bootstrap.configured import LOOK, operator_identity, tcp_address
+from keystead.bootstrap.runtime.trust_anchors import pinned_domain
 from keystead.bootstrap.serving import Log, run, until_stopped
 from keystead.bootstrap.watched import watched
 from keystead.core import metrics

@@ -169,7 +169,7 @@ def test_a_whole_trail_is_proven(shell: Shell) -> None:
 def test_a_module_that_did_nothing_has_no_trail(shell: Shell, data: Path) -> None:
     """The module is still listed, because a removed trail looks the same."""
     (data / "module-2" / "audit" / "1.log").unlink()
-    assert "module-2: nothing was written down yet" in shell("verify")
+    assert "module-2: no records yet" in shell("verify")
 
 
 def test_an_end_that_was_cut_off_is_seen_by_a_head(shell: Shell, data: Path) -> None:

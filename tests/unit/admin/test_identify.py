@@ -32,7 +32,7 @@ def test_whoever_shows_other_keys_under_a_known_fingerprint_is_refused(
     identity: PublicIdentity, shown: dict[str, object]
 ) -> None:
     """Otherwise an operator could confirm the wrong module."""
-    with pytest.raises(FormatError, match="not that of its keys"):
+    with pytest.raises(FormatError, match="does not match its public keys"):
         _verified_fingerprint(msgspec.structs.replace(identity, **shown))
 
 

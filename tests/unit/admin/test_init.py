@@ -148,7 +148,7 @@ def test_the_state_directory_serves_operators_commands(root: Path) -> None:
     assert (state / "repository.sqlite").read_text() == "repository.sqlite"
     with pytest.raises(ForbiddenError, match="users of their own"):
         require_own_roles(state)
-    with pytest.raises(ForbiddenError, match="names its database"):  # the roles would go on with the old one
+    with pytest.raises(ForbiddenError, match="its own configuration file"):  # the roles would go on with the old one
         move_repository("postgresql://localhost/keys", state, as_json=True)
 
 

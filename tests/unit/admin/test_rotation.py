@@ -143,7 +143,7 @@ def test_status_is_for_people_and_for_programs(data: Path, capsys: pytest.Captur
     assert keystead("status", "--data", data) == 0
     printed = capsys.readouterr().out
     assert "rotation 2 (ordered): resealing" in printed
-    assert "1000 rewrapped, 9000 left (450 a second, at most 500, 20 s left)" in printed
+    assert "1000 rewrapped, 9000 left (450 per second, at most 500, 20 s left)" in printed
     assert "4 keys marked for shredding are not rewrapped" in printed
     assert "a backup is to be made" in printed
     assert keystead("status", "--data", data, "--json") == 0

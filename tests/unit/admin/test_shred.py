@@ -69,7 +69,7 @@ def test_a_module_that_is_no_member_does_not_spoil_a_receipt(story: ShreddedKey)
 
 @pytest.mark.parametrize(
     ("other", "told"),
-    [(PeerUnavailable("down"), "did not sign"), (NotShredded("not yet"), "does not sign: not yet")],
+    [(PeerUnavailable("down"), "did not sign"), (NotShredded("not yet"), "refused to sign: not yet")],
 )
 def test_a_member_that_does_not_sign_is_told(story: ShreddedKey, other: Refusal | PeerUnavailable, told: str) -> None:
     """A receipt needs the signatures of all active members."""

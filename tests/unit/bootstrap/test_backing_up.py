@@ -90,12 +90,12 @@ def test_a_backup_holds_nothing_more_than_it_says(tmp_path: Path) -> None:
     made(tmp_path)
     with tarfile.open(tmp_path / "backup.tar", "a") as archive:
         archive.add(tmp_path / "source" / "repository.sqlite", "more")
-    with pytest.raises(OperatorError, match="more than it says"):
+    with pytest.raises(OperatorError, match="does not list"):
         unpack(tmp_path / "backup.tar", tmp_path / "target")
     shutil.rmtree(tmp_path / "source")
     (tmp_path / "backup.tar").unlink()
     made(tmp_path, format=FORMAT + 1)
-    with pytest.raises(OperatorError, match="unknown here"):
+    with pytest.raises(OperatorError, match="does not support"):
         unpack(tmp_path / "backup.tar", tmp_path / "target-2")
 
 
@@ -125,7 +125,7 @@ def test_no_path_leads_out_of_the_directory(tmp_path: Path) -> None:
     hostile = describe_file("../outside", outside)
     write_archive(tmp_path / "backup.tar", msgspec.structs.replace(manifest, files=[hostile]), tmp_path / "source")
     outside.unlink()
-    with pytest.raises(OperatorError, match="leads out"):
+    with pytest.raises(OperatorError, match="points outside"):
         unpack(tmp_path / "backup.tar", tmp_path / "target")
     assert not outside.exists()
 
@@ -142,7 +142,7 @@ def test_a_small_backup_fills_no_disk(tmp_path: Path) -> None:
             member = tarfile.TarInfo(name)
             member.size, member.pax_headers = len(content), headers
             archive.addfile(member, io.BytesIO(content))
-    with pytest.raises(OperatorError, match="more room"):
+    with pytest.raises(OperatorError, match="sparse file"):
         unpack(tmp_path / "hostile.tar", tmp_path / "target")
     assert not (tmp_path / "target").exists()
 
@@ -191,7 +191,7 @@ def test_it_is_told_where_no_backup_brings_any_module_back(
     take_backup(data, backup, root_slots=True, as_json=False)
     verify_backup(backup, as_json=False)
     restore_backup(backup, tmp_path / "restored", None, dry_run=True, as_json=False)
-    assert capsys.readouterr().err.count("the root secrets of all modules are in memory alone") == 3
+    assert capsys.readouterr().err.count("the root secrets of all modules exist only in memory") == 3
 
 
 def test_it_is_told_where_stored_objects_are(data: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -200,7 +200,7 @@ def test_it_is_told_where_stored_objects_are(data: Path, tmp_path: Path, capsys:
     take_backup(data, tmp_path / "keystead.backup", root_slots=False, as_json=False)
     assert f"objects, which are in {data}/object-store" in capsys.readouterr().err
     restore_backup(tmp_path / "keystead.backup", tmp_path / "restored", data, dry_run=False, as_json=False)
-    assert f"copy the folder {data}/object-store" in capsys.readouterr().err
+    assert f"copy the directory {data}/object-store" in capsys.readouterr().err
 
 
 def test_no_root_slots_are_promised_where_no_module_is(data: Path, tmp_path: Path) -> None:

@@ -136,7 +136,7 @@ def test_a_token_without_its_promises_is_not_followed(place: Place) -> None:
     """Write access to the documents is not enough to lead the member to a token that no other member promised."""
     view = place.view
     place.documents.publish(place.domain.state.version + 1, place.domain.propose(AddDomainKey()), {})
-    with pytest.raises(ForbiddenError, match="does not follow"), open_member(place.medium, view, passphrase()):
+    with pytest.raises(ForbiddenError, match="cannot install"), open_member(place.medium, view, passphrase()):
         pass
 
 

@@ -34,7 +34,7 @@ def test_an_installation_that_waits_says_for_whom_since_when_and_why(
     print_status(report, NOW)
     printed = capsys.readouterr().out
     assert "installing version 4 (accepted) for 1 min 30 s, waiting for module-2" in printed
-    assert "connection refused, for 1 min 5 s, tried again in 0.2 s" in printed
+    assert "connection refused, for 1 min 5 s, next retry in 0.2 s" in printed
     (line,) = [line for line in printed.splitlines() if line.lstrip().startswith("module-1")]
     assert "promised" in line
     assert "retried until it succeeds" in printed
