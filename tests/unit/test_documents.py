@@ -17,8 +17,6 @@ ROOT = Path(__file__).parents[2]
 FOLDERS = ("deploy", "docs", "spec", "tests/releases", "tests/simulators", "tests/vectors")
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *(path for folder in FOLDERS for path in (ROOT / folder).rglob("*.md"))])
 RECORDS = sorted((ROOT / "docs" / "adr").glob("[0-9]*.md"))
-MOVED = "\n\nThis is now part of ["
-"""What a page says that only keeps an old address."""
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 OUTSIDE = ("https://", "mailto:")
 
@@ -58,9 +56,9 @@ def test_a_broken_link_is_found(target: str) -> None:
 
 @pytest.mark.parametrize("folder", ["adr", "explanation", "how-to", "reference"])
 def test_an_index_lists_each_page_of_its_folder_once(folder: str) -> None:
-    """In the folder's README, by topic. Pages that moved are not listed."""
+    """In the folder's README, by topic."""
     index = ROOT / "docs" / folder / "README.md"
-    pages = [page.name for page in index.parent.glob("*.md") if page != index and MOVED not in page.read_text()]
+    pages = [page.name for page in index.parent.glob("*.md") if page != index]
     assert sorted(target for target in LINK.findall(index.read_text()) if "/" not in target) == sorted(pages)
 
 
