@@ -155,7 +155,7 @@ _OF_ROLES = {
     "a chain forgets its origin": Mistake(_ROLE, "before.origin or before.key.id", "before.key.id", _TAKING),
     "a chain escapes its end": Mistake(_ENDS, "session.began < self._ended", "session.issued < self._ended", _ENDING),
     "a session outlives its issuer": without(_ENDS, "issuer not in self._issuers", _WEB),
-    "a session outlives whom it came from": without(_ENDS, "not self._unique_ids.issuperset(session.chain)", _ENDING),
+    "a session outlives whom it came from": without(_ENDS, "unique_id not in self._valid_ids", _ENDING),
     "ended sessions are not refused": without(_CREDENTIALS, "self.index.session_ends.has_ended(session)", _TAKING),
     "a first login may be in the future": Mistake(
         "core/identities/session.py",
@@ -173,7 +173,10 @@ _OF_ROLES = {
         _CREDENTIALS, "if key.active", "if True", "unit/services/authentication/test_terraform_calls.py"
     ),
     "a user is found in any account": Mistake(
-        _SUBJECTS, "one.name == (account, kind.word, name)", "one.name[1:] == (kind.word, name)", _RIGHTS
+        _SUBJECTS,
+        "asked.index.identities_by_name.get((account, kind.word, name))",
+        "next((user for user in asked.index.stored.identities if user.name[1:] == (kind.word, name)), None)",
+        _RIGHTS,
     ),
     "a policy is found in any account": Mistake(_SUBJECTS, " and found.account == asked.signer.account", "", _RIGHTS),
     "a user is judged without his path": Mistake(_SUBJECTS, " if found is None else found.arn", "", _RIGHTS),

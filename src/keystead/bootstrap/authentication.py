@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from keystead.bootstrap import configured, identity_usage, several
 from keystead.bootstrap.archived import offered
+from keystead.bootstrap.identity_store_disk import IdentityStoreDisk, StoreFileCache
 from keystead.bootstrap.identity_trail import archived_trail, opened_trail
 from keystead.bootstrap.issuer_keys import follow_issuers
 from keystead.bootstrap.loop_thread import run_on_own_thread
@@ -24,8 +25,6 @@ from keystead.core.request_ids import RequestIds
 from keystead.host import cores, other_hosts, role_configuration, roles, system
 from keystead.identifiers import Region
 from keystead.persistence.domain_directory import DomainDirectory, follow
-from keystead.persistence.sealed_file import sealed_file
-from keystead.persistence.shared_register import CREDENTIALS
 from keystead.primitives.process import harden_process, hide_memory
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication import joining
@@ -87,12 +86,13 @@ async def _serve(
         for region in configuration.regions
     }
     first = domains[Region(configuration.regions[0].region)]
-    disk = system.HostDisk(Path(configuration.directory))
+    file_cache = StoreFileCache(Path(configuration.directory))
+    disk = IdentityStoreDisk(file_cache)
     if configuration.register:
         with closing(_other_services(config, identity, first)) as others:
             await joining.obtain_register(disk, others, first, partial(log.rarely, "warning"))
-    cache, file = SnapshotCache(), Path(configuration.directory, sealed_file(CREDENTIALS))
-    credentials = SealedCredentials(disk, randomness, cache, partial(_read_file_stamp, file))
+    cache = SnapshotCache()
+    credentials = SealedCredentials(disk, randomness, cache, file_cache.read_stamp)
     authenticator = Authenticator(credentials, frozenset(domains), randomness)
     last_uses = authenticator.last_uses
     vouching = SessionVouching(sessions)
@@ -107,7 +107,7 @@ async def _serve(
     )
 
     def change(witness: Witness) -> AbstractContextManager[SealedCredentials]:
-        own = system.HostDisk(Path(configuration.directory))
+        own = IdentityStoreDisk(file_cache)
         return changing(own, SystemRandomness(), configuration.register, witness, cache)
 
     identity_requests = IdentityRequests(
@@ -239,15 +239,6 @@ def _other_services(
         return RegisterClient(unix.UnixNetwork(), address, identity, lambda: domain.state, SystemRandomness())
 
     return joining.RegisterClients(addresses, client)
-
-
-def _read_file_stamp(file: Path) -> object:
-    """Return a value that changes whenever the file is replaced."""
-    try:
-        status = file.stat()
-    except OSError:
-        return None
-    return status.st_ino, status.st_mtime_ns, status.st_size
 
 
 def _witness(trail: IdentityTrail) -> Witness:

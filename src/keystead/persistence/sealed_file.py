@@ -26,6 +26,8 @@ _KEYED: Final = b"\x03"
 _GENERATION: Final = 8
 _HEADERS: Final = {_LOCAL: 1, _SHARED: 1 + _GENERATION, _KEYED: 1 + KEY_ID + _GENERATION}
 """Size of the header by format."""
+FINGERPRINT_BYTES: Final = _HEADERS[_KEYED] + NONCE
+"""Length of the prefix that distinguishes sealed files, because it includes the random nonce."""
 
 
 def sealed_file(name: str) -> str:
@@ -128,10 +130,12 @@ class SealedFile:
 
     def save(self, content: bytes) -> None:
         """Replace the content, durably. A file with a generation gets the next one."""
+        self.save_sealed(self.seal_next(content))
+
+    def seal_next(self, content: bytes) -> bytes:
+        """Return the file that ``save`` would write for this content."""
         before = self.sealed
-        self._store(
-            self.seal(content, self._next_generation(self.generation_of(before), is_keyed=self.is_keyed(before)))
-        )
+        return self.seal(content, self._next_generation(self.generation_of(before), is_keyed=self.is_keyed(before)))
 
     def rests_under(self, key: Secret) -> bool:
         """Whether the file names this key."""
@@ -148,7 +152,7 @@ class SealedFile:
         before, key = self.sealed, key or Secret.random(KEY_SIZE, self._randomness)
         generation = self._next_generation(max(self.generation_of(before), after), is_keyed=True)
         self._disk.write(self._spare(), bytes(key.view))
-        self._store(self._seal(content, key, _KEYED + key_id(key) + _number(generation)))
+        self.save_sealed(self._seal(content, key, _KEYED + key_id(key) + _number(generation)))
         self.forget_former_key()
 
     def seal(self, content: bytes, generation: int, new_key: Secret | None = None) -> bytes:
@@ -190,14 +194,15 @@ class SealedFile:
         """
         return present + 1 if present or (self._keyed and is_keyed) else 0
 
-    def _store(self, sealed: bytes) -> None:
+    def save_sealed(self, sealed: bytes) -> None:
+        """Publish a file that this host has sealed, then write it durably."""
         self.publish(sealed, self.generation_of(sealed))
         self._disk.write(sealed_file(self._name), sealed)
         self._last_content = sealed
 
     def _seal(self, content: bytes, key: Secret, header: bytes) -> bytes:
         nonce = self._randomness.token(NONCE)
-        return header + nonce + seal(key.view, self._label, nonce, content, header)
+        return b"".join((header, nonce, seal(key.view, self._label, nonce, content, header)))
 
     def _spare(self) -> str:
         """Return the name of the key file that the present file does not need."""
@@ -243,7 +248,7 @@ def names_key(sealed: bytes) -> bool:
 
 def compute_fingerprint(sealed: bytes) -> bytes:
     """Return 32 bytes that tell sealed files apart, in constant time: the nonce of each file is random."""
-    return sha256(sealed[: _HEADERS[_KEYED] + NONCE])
+    return sha256(sealed[:FINGERPRINT_BYTES])
 
 
 def opened(sealed: bytes, key: Secret, label: Label) -> bytes:

@@ -15,6 +15,7 @@ from keystead.core.identities.managed_policies import ManagedPolicy
 from keystead.core.identities.register import Identity
 from keystead.core.identities.sealing_keys import StoredRegister
 from keystead.core.identities.session import iso_time
+from keystead.core.identities.splice import find_splice
 
 CHANGE: Final = "change"
 MEMBERS: Final[Mapping[type[Struct], Mapping[str, str]]] = MappingProxyType(
@@ -58,8 +59,10 @@ def differences(before: StoredRegister, after: StoredRegister) -> Concerned:
     """Return what differs between two registers. Names and ids only."""
     whole = _details(before, after) | _describe_ended_sessions(before, after)
     found: dict[str, Mapping[str, str]] = {REGISTER: whole} if whole else {}
-    found |= _entries(_by_id(before.identities), _by_id(after.identities))
-    found |= _entries(_by_id(before.policies), _by_id(after.policies))
+    identities = find_splice(before.identities, after.identities)
+    policies = find_splice(before.policies, after.policies)
+    found |= _entries(_by_id(identities.removed), _by_id(identities.added))
+    found |= _entries(_by_id(policies.removed), _by_id(policies.added))
     return found
 
 

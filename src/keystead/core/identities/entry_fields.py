@@ -10,6 +10,7 @@ from keystead.core.identities.issuers import Issuer
 from keystead.core.identities.managed_policies import ManagedPolicy
 from keystead.core.identities.register import Identity
 from keystead.core.identities.sealing_keys import StoredRegister
+from keystead.core.identities.splice import find_splice
 from keystead.identifiers import OperatorId
 
 Entry: TypeAlias = Identity | ManagedPolicy | Issuer
@@ -66,7 +67,12 @@ def assemble_entry(template: Entry, fields: Fields) -> Entry:
 
 def record_version(before: StoredRegister, after: StoredRegister, writer: OperatorId, now: int) -> StoredRegister:
     """Return ``after`` with the history of ``before`` and a version for the change between them."""
-    changed = _find_changed_fields(index_entries(before), index_entries(after))
+    identities = find_splice(before.identities, after.identities)
+    policies = find_splice(before.policies, after.policies)
+    changed = _find_changed_fields(
+        index_entries(replace(before, identities=identities.removed, policies=policies.removed)),
+        index_entries(replace(after, identities=identities.added, policies=policies.added)),
+    )
     return replace(after, history=add_version(before.history or History(), writer, now, changed))
 
 

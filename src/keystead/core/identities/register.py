@@ -11,6 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.encoding import Milliseconds
+from keystead.core.identities.splice import Splice
 from keystead.core.policy.condition_keys import ignoring_case
 from keystead.core.policy.principals import is_role, principal
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageError
@@ -30,6 +31,7 @@ _LONGEST: Final = 43_200
 _KINDS: Final = {"root": "", "user": "AIDA", "role": "AROA"}
 """Kinds of identities, with the prefix of their unique ids."""
 _STS: Final = f"arn:{PARTITION}:sts::"
+_FEDERATED_USER: Final = ":federated-user"
 _NamePair: TypeAlias = tuple[str, str]
 
 
@@ -248,19 +250,19 @@ class PrincipalNames:
 
     def __init__(self, register: Register) -> None:
         """Index the register."""
-        self._names: dict[str, _NamePair] = {}
-        self._prefixes: dict[str, _NamePair] = {}
-        """Prefixes for sessions and federated users, which are not registered themselves."""
-        for identity in register:
-            account, kind, name = identity.name
-            if account not in self._names:
-                visitor = f"{_STS}{account}:federated-user/"
-                self._names[account], self._prefixes[visitor] = (account, account), (visitor, visitor)
-            if kind != "root":
-                self._names[identity.arn] = self._names[identity.unique_id] = (identity.arn, identity.unique_id)
-            if kind == "role":
-                both = (f"{_STS}{account}:assumed-role/{name}/", f"{identity.unique_id}:")
-                self._prefixes |= dict.fromkeys(both, both)
+        everything = Splice(0, (), register)
+        self._names = everything.apply_to_dict({}, _list_names)
+        self._prefixes = everything.apply_to_dict({}, _list_session_prefixes)
+        """Prefixes of the names of role sessions, which are not stored themselves."""
+        self._accounts = everything.apply_to_totals({}, _count_for_account)
+
+    def apply_change(self, changed: Splice[Identity]) -> "PrincipalNames":
+        """Return the names after a change of the identities."""
+        names = PrincipalNames(())
+        names._names = changed.apply_to_dict(self._names, _list_names)
+        names._prefixes = changed.apply_to_dict(self._prefixes, _list_session_prefixes)
+        names._accounts = changed.apply_to_totals(self._accounts, _count_for_account)
+        return names
 
     def existing(self, named: Iterable[str]) -> dict[str, str]:
         """Return the unique id of each principal that exists, by ARN.
@@ -273,5 +275,23 @@ class PrincipalNames:
         if name in self._names:
             return self._names[name]
         start, mark, session = name.rpartition("/" if name.startswith(_STS) else ":")
-        begun = self._prefixes.get(start + mark)
-        return begun and (begun[0] + session, begun[1] + session)
+        is_federated = start.startswith(_STS) and start.endswith(_FEDERATED_USER)
+        if (start[len(_STS) : -len(_FEDERATED_USER)] if is_federated else name) in self._accounts:
+            return name, name
+        prefixes = self._prefixes.get(start + mark)
+        return prefixes and (prefixes[0] + session, prefixes[1] + session)
+
+
+def _list_names(identity: Identity) -> list[tuple[str, _NamePair]]:
+    pair = identity.arn, identity.unique_id
+    return [] if identity.kind == "root" else [(name, pair) for name in pair]
+
+
+def _list_session_prefixes(identity: Identity) -> list[tuple[str, _NamePair]]:
+    account, kind, name = identity.name
+    pair = f"{_STS}{account}:assumed-role/{name}/", f"{identity.unique_id}:"
+    return [(prefix, pair) for prefix in pair] if kind == "role" else []
+
+
+def _count_for_account(identity: Identity) -> tuple[str, int]:
+    return identity.account, 1

@@ -4,7 +4,7 @@ A session is void as soon as something that it came from is gone: the identity, 
 or one of the principals whose sessions led to it. Operators end others by name.
 """
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import Final, TypeAlias
 
 import msgspec
@@ -65,20 +65,17 @@ def _collect_valid_ids(register: Register) -> set[str]:
 class SessionEnds:
     """Tells which sessions have ended, as one version of the register says."""
 
-    def __init__(
-        self, register: Register, access_keys: Iterable[str], ended: Ended, issuers: Iterable[str] = ()
-    ) -> None:
-        """``access_keys`` has the ids of those that are valid, ``issuers`` the names of those that are registered."""
+    def __init__(self, valid_ids: Container[str], ended: Ended, issuers: Iterable[str] = ()) -> None:
+        """``valid_ids`` has the ids of all identities and active access keys; ``issuers`` has names of issuers."""
         self._issuers = frozenset(issuers)
-        self._unique_ids = frozenset([identity.unique_id for identity in register])
-        self._access_keys = frozenset(access_keys)
+        self._valid_ids = valid_ids
         self._ended = {entry.name: entry.before for entry in ended}
 
     def has_ended(self, session: StsSession) -> bool:
         """Whether a session is void, though it has not expired."""
-        if not self._unique_ids.issuperset(session.chain):
+        if any(unique_id not in self._valid_ids for unique_id in session.chain):
             return True
-        if _is_access_key_id(session.origin) and session.origin not in self._access_keys:
+        if _is_access_key_id(session.origin) and session.origin not in self._valid_ids:
             return True
         issuer, is_of_token, _ = session.origin.partition("|")
         if is_of_token and issuer not in self._issuers:

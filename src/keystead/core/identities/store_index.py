@@ -1,43 +1,97 @@
 """Lookup tables for one version of the identity store, so that no request has to search it."""
 
-from typing import Final
-
+import msgspec
 from msgspec.structs import replace
 
-from keystead.core.identities.managed_policies import texts_in_force
+from keystead.core.identities.managed_policies import ManagedPolicy
 from keystead.core.identities.register import Identity, PrincipalNames
 from keystead.core.identities.sealing_keys import StoredRegister
 from keystead.core.identities.session_ends import SessionEnds
+from keystead.core.identities.splice import Splice, find_splice
 from keystead.identifiers import AccountId
 
+_EMPTY_STORE = StoredRegister()
 
-class StoreIndex:
-    """Immutable, and shows no secret access keys. Building it takes time in proportion to the store."""
 
-    def __init__(self, stored: StoredRegister, previous: "StoreIndex | None" = None) -> None:
-        """Index a store. The index of an earlier version saves copying the identities that did not change."""
-        copies = {} if previous is None else previous._copies  # noqa: SLF001 - of this class
-        self._copies: dict[str, tuple[Identity, Identity]] = {}
-        """Each identity beside its copy without secrets, by ARN."""
-        for identity in stored.identities:
-            pair = copies.get(identity.arn)
-            self._copies[identity.arn] = pair if pair and pair[0] is identity else (identity, _remove_secrets(identity))
-        identities = tuple([copy for _, copy in self._copies.values()])
-        self.stored: Final = replace(stored, identities=identities)
-        self.identities: Final = {identity.arn: identity for identity in identities}
-        """By ARN."""
-        self.root_users: Final[dict[AccountId, Identity]] = {
-            identity.account: identity
-            for identity in identities
-            if identity.arn.endswith(":root") and identity.kind == "root"
-        }
-        """They have the policies and the default key of their whole account."""
-        self.policy_texts: Final = texts_in_force(stored.policies)
-        """Of managed policies, by ARN."""
-        self.names: Final = PrincipalNames(identities)
-        active_keys = [key.id for identity in identities for key in identity.keys if key.active]
-        issuers = [issuer.name for issuer in stored.issuers]
-        self.session_ends: Final = SessionEnds(identities, active_keys, stored.ended, issuers)
+class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
+    """Immutable lookup tables, which contain no secret access keys. The default instance indexes an empty store."""
+
+    stored: StoredRegister = _EMPTY_STORE
+    """The store without secret access keys, with its entries in the same order."""
+    identities: dict[str, Identity] = {}
+    """Identities by ARN."""
+    identities_by_name: dict[tuple[str, str, str], Identity] = {}
+    """Identities by account, kind and name."""
+    root_users: dict[AccountId, Identity] = {}
+    """Root users, which hold the service control policies and the default key of their account."""
+    policy_texts: dict[str, str] = {}
+    """The default version of each managed policy, by ARN."""
+    name_counts: dict[tuple[str, str, str], int] = {}
+    """Number of identities by account, kind and lower-case name."""
+    kind_counts: dict[tuple[str, str], int] = {}
+    """Number of identities by account and kind."""
+    account_bytes: dict[AccountId, int] = {}
+    """Encoded size of the identities and managed policies of each account."""
+    names: PrincipalNames = PrincipalNames(())
+    session_ends: SessionEnds = SessionEnds((), ())
+    valid_ids: dict[str, None] = {}
+    """The unique ids of all identities, and the ids of all active access keys."""
+
+    def __repr__(self) -> str:
+        return f"StoreIndex({len(self.identities)} identities)"
+
+    def apply_change(self, before: StoredRegister, after: StoredRegister) -> "StoreIndex":
+        """Return the index of ``after``. This index must be that of ``before``."""
+        index = self.update_tables(before, after)
+        # Only a faulty host can make entries share a name. Updating one of them could then hide the other.
+        if _has_duplicates(self) or _has_duplicates(index):
+            return StoreIndex().update_tables(_EMPTY_STORE, after)
+        return index
+
+    def update_tables(self, before: StoredRegister, after: StoredRegister) -> "StoreIndex":
+        """Return the index with the entries replaced that differ; ``apply_change`` also handles duplicate names."""
+        changed = find_splice(before.identities, after.identities)
+        policies = find_splice(before.policies, after.policies)
+        identities = changed.apply_to_tuple(self.stored.identities, _remove_secrets)
+        public = Splice(changed.start, changed.removed, identities[changed.start : changed.start + len(changed.added)])
+        valid_ids = public.apply_to_dict(self.valid_ids, _list_valid_ids)
+        return StoreIndex(
+            stored=replace(after, identities=identities),
+            identities=public.apply_to_dict(self.identities, lambda identity: [(identity.arn, identity)]),
+            identities_by_name=public.apply_to_dict(
+                self.identities_by_name, lambda identity: [(identity.name, identity)]
+            ),
+            root_users=public.apply_to_dict(
+                self.root_users, lambda identity: [(identity.account, identity)] if identity.kind == "root" else []
+            ),
+            policy_texts=policies.apply_to_dict(self.policy_texts, lambda policy: [(policy.arn, policy.text)]),
+            name_counts=public.apply_to_totals(
+                self.name_counts, lambda identity: ((identity.account, identity.kind, identity.name[2].lower()), 1)
+            ),
+            kind_counts=public.apply_to_totals(self.kind_counts, lambda identity: (identity.name[:2], 1)),
+            account_bytes=self.compute_account_bytes(before, after),
+            names=self.names.apply_change(public),
+            session_ends=SessionEnds(valid_ids, after.ended, [issuer.name for issuer in after.issuers]),
+            valid_ids=valid_ids,
+        )
+
+    def compute_account_bytes(self, before: StoredRegister, after: StoredRegister) -> dict[AccountId, int]:
+        """Return ``account_bytes`` of ``after``. This index must be that of ``before``."""
+        sizes = find_splice(before.identities, after.identities).apply_to_totals(self.account_bytes, _measure_entry)
+        return find_splice(before.policies, after.policies).apply_to_totals(sizes, _measure_entry)
+
+
+def _has_duplicates(index: StoreIndex) -> bool:
+    stored = index.stored
+    return len(index.identities_by_name) < len(stored.identities) or len(index.policy_texts) < len(stored.policies)
+
+
+def _measure_entry(entry: Identity | ManagedPolicy) -> tuple[AccountId, int]:
+    return entry.account, len(msgspec.msgpack.encode(entry))
+
+
+def _list_valid_ids(identity: Identity) -> list[tuple[str, None]]:
+    return [(identity.unique_id, None), *[(key.id, None) for key in identity.keys if key.active]]
 
 
 def _remove_secrets(identity: Identity) -> Identity:

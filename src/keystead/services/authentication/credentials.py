@@ -22,7 +22,7 @@ from keystead.services.authentication.new_access_key import new_access_key, new_
 from keystead.services.authentication.sealed_register import SealedRegister
 from keystead.services.authentication.session_tokens import seal_session
 from keystead.services.authentication.snapshot import Credential, CredentialSnapshot
-from keystead.services.authentication.store_codec import StoreDecoder
+from keystead.services.authentication.store_codec import StoreCodec
 
 MAX_EXTRA_READS: Final = 32
 """Limit for reading the file because of unknown credentials, between two ``refresh``: made-up ones must stay cheap."""
@@ -52,7 +52,7 @@ class SnapshotCache:
 
     def __init__(self) -> None:
         """Start empty."""
-        self.decoder: Final = StoreDecoder()
+        self.codec: Final = StoreCodec()
         self._recent: tuple[CredentialSnapshot, ...] = ()
 
     def find(self, sealed: bytes) -> CredentialSnapshot | None:
@@ -61,7 +61,7 @@ class SnapshotCache:
 
     def add(self, sealed: bytes, stored: StoredRegister) -> CredentialSnapshot:
         """Return a new snapshot, and cache it beside the one before, because a change needs both."""
-        snapshot = CredentialSnapshot(sealed, stored, self._recent[0].index if self._recent else None)
+        snapshot = CredentialSnapshot(sealed, stored, self._recent[0] if self._recent else None)
         self._recent = (snapshot, *self._recent[:1])
         return snapshot
 
@@ -85,7 +85,7 @@ class SealedCredentials(CredentialReader):
         """
         self._randomness = randomness
         self._cache = cache or SnapshotCache()
-        self._sealed = SealedRegister(disk, randomness, self._cache.decoder)
+        self._sealed = SealedRegister(disk, randomness, self._cache.codec, self._cache.add)
         self._read_file_stamp = read_file_stamp
         self._loaded_stamp = None if read_file_stamp is None else read_file_stamp()
         self._loading = threading.Lock()

@@ -238,7 +238,7 @@ class IdentityRequests:
                 asked = replace(asked_with(register, SigningKeys(register)), stored=register.stored)
                 done = operation.run(asked, parameters)
                 if done.stored is not None:
-                    require_room(asked.stored, done.stored, asked.signer.account)
+                    require_room(asked.index, asked.stored, done.stored, asked.signer.account)
                     register.store(done.stored)
                 return done
 

@@ -12,7 +12,7 @@ from keystead.persistence.domain_directory import DomainDirectory
 from keystead.persistence.sealed_file import key_files, sealed_file
 from keystead.persistence.shared_register import CREDENTIALS
 from keystead.services.authentication.sealed_register import open_store
-from keystead.services.authentication.store_codec import StoreDecoder
+from keystead.services.authentication.store_codec import StoreCodec
 from keystead.transport.register_key_client import RegisterClient
 
 LOOK: Final = 1.0
@@ -62,7 +62,7 @@ async def obtain_register(
                 given = await client.ask(0, b"")
                 if given is None or given.key is None:
                     raise PeerUnavailable("no host has shared its register yet")
-                open_store(given.sealed, given.key, StoreDecoder())  # once on disk, a bad one would fail every start
+                open_store(given.sealed, given.key, StoreCodec())  # once on disk, a bad one would fail every start
             except (PeerUnavailable, Refusal) as error:
                 report("register_key_awaited", address=address, reason=str(error))
             else:

@@ -14,14 +14,14 @@ from keystead.errors import FormatError
 from keystead.persistence.sealed_file import KEY_SIZE, SealedFile, names_key, opened
 from keystead.primitives.labels import Label
 from keystead.primitives.secret import Secret
-from keystead.services.authentication.store_codec import StoreDecoder, encode_store, is_valid_identity
+from keystead.services.authentication.store_codec import StoreCodec, encode_store, is_valid_identity
 
 
-def open_store(sealed: bytes, key: Secret, decoder: StoreDecoder) -> StoredRegister:
+def open_store(sealed: bytes, key: Secret, codec: StoreCodec) -> StoredRegister:
     """Return the register in a sealed file; raises FormatError or SealError unless a service could run on it."""
     content = opened(sealed, key, Label.CREDENTIALS)
     if names_key(sealed):
-        return decoder.decode(content)
+        return codec.decode(content)
     try:
         identities = msgspec.msgpack.decode(content, type=Register)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -36,20 +36,30 @@ def open_store(sealed: bytes, key: Secret, decoder: StoreDecoder) -> StoredRegis
 class SealedRegister:
     """The register in its file (``spec/register.md``, section 2)."""
 
-    def __init__(self, disk: Disk, randomness: Randomness, decoder: StoreDecoder) -> None:
+    def __init__(
+        self,
+        disk: Disk,
+        randomness: Randomness,
+        codec: StoreCodec,
+        cache_version: Callable[[bytes, StoredRegister], object],
+    ) -> None:
         """Open the file; the first start creates its key.
+
+        ``cache_version`` is called with each file that ``store`` is about to write, and with its content, so that the
+        file need not be decrypted and decoded again.
 
         Raises FormatError if the key is damaged, SealError if it is lost.
         """
         self._randomness = randomness
-        self._decoder = decoder
+        self._codec = codec
+        self._cache_version = cache_version
         self.completed: Callable[[StoredRegister], StoredRegister] = lambda stored: stored
         """Called with each register that is about to be stored; returns it with what others add."""
         self.file: Final = SealedFile(disk, "credentials", Label.CREDENTIALS, randomness, keyed=True)
 
     def opened(self, sealed: bytes, key: Secret | None = None) -> StoredRegister:
         """Return the register in a sealed file, whose ``key`` this host may lack; raises FormatError, SealError."""
-        return open_store(sealed, key or self.file.key_of(sealed), self._decoder)
+        return open_store(sealed, key or self.file.key_of(sealed), self._codec)
 
     def seal(self, stored: StoredRegister, generation: int, new_key: Secret | None) -> bytes:
         """Return the file for a register, under the present key or a new one; raises as ``store`` does."""
@@ -63,7 +73,13 @@ class SealedRegister:
         """
         has_keys = self.file.is_keyed(self.file.sealed)
         stored = self.completed(stored)
-        self.file.save(encode_store(stored) if has_keys else released_form(stored))
+        if not has_keys:
+            self.file.save(released_form(stored))
+            return
+        content, decoded = self._codec.encode(stored)
+        sealed = self.file.seal_next(content)
+        self._cache_version(sealed, decoded)
+        self.file.save_sealed(sealed)
 
     def replace_keys(
         self,

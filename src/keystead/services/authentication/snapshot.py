@@ -14,6 +14,7 @@ from keystead.core.identities.managed_policies import resolved
 from keystead.core.identities.register import AccessKey, Identity
 from keystead.core.identities.sealing_keys import StoredRegister
 from keystead.core.identities.session import StsSession, attached_claims, is_usable, request_context, session_principal
+from keystead.core.identities.splice import find_splice
 from keystead.core.identities.store_index import StoreIndex
 from keystead.core.protocols.proof import AttachedClaims
 from keystead.errors import FormatError, SealError
@@ -63,14 +64,24 @@ class Credential(msgspec.Struct, frozen=True, kw_only=True):
 class CredentialSnapshot:
     """Looks up access keys and sessions in constant time, on any thread."""
 
-    def __init__(self, sealed: bytes | None, stored: StoredRegister, previous: StoreIndex | None = None) -> None:
-        """``stored`` is the content of the file ``sealed``, which is None before the first change."""
+    def __init__(
+        self, sealed: bytes | None, stored: StoredRegister, previous: "CredentialSnapshot | None" = None
+    ) -> None:
+        """``stored`` is the content of the file ``sealed``, which is None before the first change.
+
+        The lookup tables of the ``previous`` snapshot are reused for the entries that have not changed.
+        """
+        before, index = (StoredRegister(), StoreIndex()) if previous is None else (previous.stored, previous.index)
         self.sealed: Final = sealed
-        self.stored: Final = stored
-        self.index: Final = StoreIndex(stored, previous)
+        self.stored: Final[StoredRegister] = stored
+        self.index: Final[StoreIndex] = index.apply_change(before, stored)
         self.keys: Final = replace(stored, identities=())
         """All that the store contains beside identities."""
-        self._owners = {key.id: identity for identity in stored.identities for key in identity.keys if key.active}
+        self.key_owners: Final[dict[str, Identity]] = find_splice(before.identities, stored.identities).apply_to_dict(
+            {} if previous is None else previous.key_owners,
+            lambda identity: [(key.id, identity) for key in identity.keys if key.active],
+        )
+        """The identity of each active access key, by access key id."""
         self._long_term: dict[str, Credential] = {}
         self._sessions: dict[bytes, Credential] = {}
 
@@ -87,7 +98,7 @@ class CredentialSnapshot:
         return () if root is None else resolved(root, self.index.policy_texts).policies
 
     def _load_access_key(self, access_key_id: str) -> Credential | None:
-        identity = self._owners.get(access_key_id)
+        identity = self.key_owners.get(access_key_id)
         if identity is None:
             return None
         key = next(key for key in identity.keys if key.id == access_key_id)

@@ -5,7 +5,7 @@ that signs proofs.
 """
 
 from collections.abc import Callable
-from typing import Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 import msgspec
 from msgspec.structs import asdict, replace
@@ -14,10 +14,12 @@ from keystead.core.encoding import StrictCodec, shortened
 from keystead.core.identities.managed_policies import ManagedPolicy
 from keystead.core.identities.register import Identity
 from keystead.core.identities.sealing_keys import StoredRegister
+from keystead.core.identities.splice import Splice, find_splice
 from keystead.errors import FormatError
 
 _FIELDS_BEFORE_HISTORY: Final = 10
 _NAME: Final = "a register of identities"
+_NIL: Final = b"\xc0"
 _ARN_PARTS: Final = 6
 _KINDS: Final = frozenset({"root", "user", "role"})
 EntryType = TypeVar("EntryType", Identity, ManagedPolicy)
@@ -41,35 +43,62 @@ def encode_store(stored: StoredRegister) -> bytes:
     return _codec.encode(replace(stored, identities=identities, policies=policies))
 
 
-class StoreDecoder:
-    """Decodes versions of one store, on any thread. Entries that did not change are the same objects as before."""
+class StoreCodec:
+    """Encodes and decodes versions of one store, on any thread. Unchanged entries stay the same objects."""
 
     def __init__(self) -> None:
         """Start with empty caches."""
-        self._identities = _EntryDecoder(Identity, is_valid_identity)
-        self._policies = _EntryDecoder(ManagedPolicy, _is_valid_policy)
+        self._identities = _EntryCodec(Identity, is_valid_identity)
+        self._policies = _EntryCodec(ManagedPolicy, _is_valid_policy)
+
+    def encode(self, stored: StoredRegister) -> tuple[bytes, StoredRegister]:
+        """Return the canonical encoding, and the store that ``decode`` would return for it; raises as that does."""
+        identities, encoded_identities = self._identities.encode_all(stored.identities)
+        policies, encoded_policies = self._policies.encode_all(stored.policies)
+        rest = _codec.encode(replace(stored, identities=(), policies=(*map(msgspec.Raw, encoded_policies),)))
+        fields = _decode_fields(rest) | {"identities": identities, "policies": policies}
+        # The identities are the first field, so rest[1] is their empty array. Unlike msgspec, join releases the
+        # interpreter lock while it copies.
+        header = _encoder.encode([None] * len(identities)).removesuffix(_NIL * len(identities))
+        return b"".join((rest[:1], header, *encoded_identities, rest[2:])), StoredRegister(**fields)
 
     def decode(self, content: bytes) -> StoredRegister:
         """Return the store; raises FormatError unless it is canonical and a service could run on it."""
-        fields = asdict(_codec.decode(content))
-        if not fields["session_keys"] or not fields["bucket_keys"]:
-            raise FormatError(f"{_NAME} must have keys for sessions and buckets")
+        fields = _decode_fields(content)
         fields["identities"] = self._identities.decode_all(fields["identities"])
         fields["policies"] = self._policies.decode_all(fields["policies"])
         return StoredRegister(**fields)
 
 
-class _EntryDecoder(Generic[EntryType]):
+def _decode_fields(content: bytes) -> dict[str, Any]:
+    fields = asdict(_codec.decode(content))
+    if not fields["session_keys"] or not fields["bucket_keys"]:
+        raise FormatError(f"{_NAME} must have keys for sessions and buckets")
+    return fields
+
+
+class _EntryCodec(Generic[EntryType]):
     def __init__(self, kind: type[EntryType], is_valid: Callable[[EntryType], bool]) -> None:
         self._codec: StrictCodec[EntryType] = StrictCodec(kind, f"an entry of {_NAME}")
         self._is_valid: Callable[[EntryType], bool] = is_valid
-        self._previous: dict[bytes, EntryType] = {}
+        self._latest: tuple[tuple[EntryType, ...], tuple[bytes, ...]] = (), ()
+        """The entries of the latest version, and their encodings."""
 
-    def decode_all(self, entries: tuple[msgspec.Raw, ...]) -> tuple[EntryType, ...]:
-        previous, encodings = self._previous, [bytes(entry) for entry in entries]
-        decoded = {encoded: previous.get(encoded) or self._decode(encoded) for encoded in encodings}
-        self._previous = decoded
-        return tuple([decoded[encoded] for encoded in encodings])
+    def encode_all(self, entries: tuple[EntryType, ...]) -> tuple[tuple[EntryType, ...], tuple[bytes, ...]]:
+        """Return the entries as ``decode_all`` would return them, and their encodings; raises FormatError."""
+        known, encodings = self._latest
+        changed = find_splice(known, entries)
+        added = tuple([_encoder.encode(entry) for entry in changed.added])
+        encoded = Splice(changed.start, encodings[changed.start : changed.start + len(changed.removed)], added)
+        latest = self._latest = encoded.apply_to_tuple(known, self._decode), encoded.apply_to_tuple(encodings, bytes)
+        return latest
+
+    def decode_all(self, raw_entries: tuple[msgspec.Raw, ...]) -> tuple[EntryType, ...]:
+        known = {encoded: entry for entry, encoded in zip(*self._latest, strict=True)}
+        encodings = tuple([bytes(entry) for entry in raw_entries])
+        entries = tuple([known.get(encoded) or self._decode(encoded) for encoded in encodings])
+        self._latest = entries, encodings
+        return entries
 
     def _decode(self, encoded: bytes) -> EntryType:
         entry = self._codec.decode(encoded)

@@ -29,7 +29,9 @@ CHAINED = {
 def has_ended(ended=(), register=REGISTER, **members):
     """Whether the session has ended, given what the register says."""
     keys = [key.id for identity in register for key in identity.keys]
-    return SessionEnds(register, keys, ended).has_ended(StsSession(**(CHAINED | members)))
+    return SessionEnds({*keys, *[identity.unique_id for identity in register]}, ended).has_ended(
+        StsSession(**(CHAINED | members))
+    )
 
 
 @pytest.mark.parametrize("name", ["AKIAALICE", "AROADEPLOY", "AROAAPP", "ASIASECOND"])

@@ -16,7 +16,7 @@ from keystead.core.protocols import authentication
 from keystead.primitives.labels import Label
 from keystead.services.authentication.authenticator import AUTHENTIC, Authenticator
 from keystead.services.authentication.changes import changing
-from keystead.services.authentication.credentials import SealedCredentials
+from keystead.services.authentication.credentials import SealedCredentials, SnapshotCache
 from keystead.services.authentication.identity_requests import IdentityRequests
 from keystead.services.authentication.server import FrontEndConnection
 from tests.simulators.identity_trail import memory_trail
@@ -58,13 +58,14 @@ class Service:
         role = Identity(f"{IAM}role/app", "AROAAPP", trust=trust_policy(TRUST, self.command.index.names))
         self.command.replace((*self.command.register, role))
         self.user = keys[0].id, "secret"
-        self.credentials = SealedCredentials(self.disk, DICE, read_file_stamp=self.disk.read_stamp)
+        cache = SnapshotCache()
+        self.credentials = SealedCredentials(self.disk, DICE, cache, self.disk.read_stamp)
         self.authenticator = Authenticator(self.credentials, frozenset({REGION}), DICE)
         self.requests = IdentityRequests(
             self.credentials,
             self.authenticator.signing_keys,
             frozenset({REGION}),
-            lambda witness: changing(self.disk, DICE, "", witness),
+            lambda witness: changing(self.disk, DICE, "", witness, cache),
             memory_trail(),
             DICE,
             lambda *_: None,
@@ -103,6 +104,41 @@ def count_executed_lines(service):
 def test_the_signing_thread_does_the_same_work_for_a_large_store():
     small, large = count_executed_lines(Service(1)), count_executed_lines(Service(500))
     assert large <= small
+
+
+def count_lines_of_changes(service):
+    """Return how many lines of Keystead the worker threads execute for changes of users and roles."""
+    lines = []
+
+    def trace(frame, _event, _argument):
+        lines.append("/keystead/" in frame.f_code.co_filename)
+        return trace
+
+    async def send_requests():
+        for body in (
+            "Action=CreateUser&UserName=ada",
+            "Action=CreateAccessKey&UserName=user1",
+            "Action=UpdateUser&UserName=user1&NewUserName=grace",
+            "Action=UpdateAccessKey&UserName=user0&AccessKeyId=AKIA0000000000000000&Status=Inactive",
+            f"Action=CreateRole&RoleName=job&AssumeRolePolicyDocument={quote(TRUST)}",
+            "Action=DeleteRole&RoleName=app",
+            "Action=DeleteUser&UserName=ada",
+        ):
+            assert (await service.requests.answer(signed_request("iam", body, service.root), START)).status == 200
+
+    previous = threading.gettrace()
+    threading.settrace(trace)
+    try:
+        asyncio.run(send_requests())
+    finally:
+        threading.settrace(previous)
+    return sum(lines)
+
+
+def test_a_change_runs_no_python_code_for_unchanged_users():
+    small, large = count_lines_of_changes(Service(3)), count_lines_of_changes(Service(503))
+    assert small > 0
+    assert large - small < 500
 
 
 def test_a_batch_with_a_new_access_key_waits_for_the_store_and_keeps_its_turn():

@@ -56,7 +56,7 @@ def _refuse_sign_in(seconds: int | None) -> None:
 
 def _create_role(asked: Asked, request: iam_shapes.CreateRoleRequest) -> Done:
     _refuse_sign_in(request.max_signin_session_duration)
-    names = PrincipalNames(asked.stored.identities)
+    names = asked.index.names
     role = replace(
         new_identity(ROLE, asked, request),
         trust=trust_policy(request.assume_role_policy_document, names, asked.signer.account),
@@ -70,14 +70,14 @@ def _get_role(asked: Asked, request: iam_shapes.GetRoleRequest) -> Done:
     role = subject(ROLE, "iam:GetRole", asked, request)
     use = asked.last_uses.get(role.unique_id)
     last_used = {} if use is None else {"LastUsedDate": iso_time(use.time), "Region": use.region}
-    return Done(content=_shown(role, PrincipalNames(asked.stored.identities), RoleLastUsed=last_used))
+    return Done(content=_shown(role, asked.index.names, RoleLastUsed=last_used))
 
 
 def _list_roles(asked: Asked, request: iam_shapes.ListRolesRequest) -> Done:
     prefix = request.path_prefix or "/"
     asked.judge("iam:ListRoles", arn_below(asked.signer.account, ROLE.word, prefix, ""))
     found = [role for role in of_kind(asked, ROLE) if path_in(role.arn).startswith(prefix)]
-    names = PrincipalNames(asked.stored.identities)
+    names = asked.index.names
     roles, following = render_page(request, found, lambda role: role.name[2], lambda role: _listed(role, names))
     return Done(content={"Roles": roles, **following})
 
@@ -94,13 +94,13 @@ def _update_role(asked: Asked, request: iam_shapes.UpdateRoleRequest) -> Done:
 def _update_description(asked: Asked, request: iam_shapes.UpdateRoleDescriptionRequest) -> Done:
     role = subject(ROLE, "iam:UpdateRoleDescription", asked, request)
     changed = replace(role, description=request.description)
-    names = PrincipalNames(asked.stored.identities)
+    names = asked.index.names
     return Done(content=_shown(changed, names), stored=with_identity(asked.stored, role, changed))
 
 
 def _update_trust(asked: Asked, request: iam_shapes.UpdateAssumeRolePolicyRequest) -> Done:
     role = subject(ROLE, "iam:UpdateAssumeRolePolicy", asked, request)
-    trust = trust_policy(request.policy_document, PrincipalNames(asked.stored.identities), role.account)
+    trust = trust_policy(request.policy_document, asked.index.names, role.account)
     return Done(stored=with_identity(asked.stored, role, replace(role, trust=trust)))
 
 

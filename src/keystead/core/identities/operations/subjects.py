@@ -17,6 +17,7 @@ from keystead.core.identities.operations.operation import Asked, Caller, Done, I
 from keystead.core.identities.operations.tagging import of_request, requested_tags, with_tags
 from keystead.core.identities.register import POLICIES_SIZE, Identity, Register
 from keystead.core.identities.sealing_keys import StoredRegister
+from keystead.core.identities.splice import find_position
 from keystead.core.policy.condition_keys import Values, values_by_key
 from keystead.core.policy.decision import AccessDenied
 from keystead.core.protocols.aws_query import iam_shapes
@@ -109,7 +110,7 @@ def subject(
     NoSuchEntity for a caller who may do this to anybody of that name.
     """
     account, name = asked.signer.account, kind.name_in(request)
-    found = find(asked.stored.identities, account, kind, name)
+    found = _find_in_store(asked, asked.index.identities_by_name.get((account, kind.word, name)))
     arn = arn_below(account, kind.word, "/", name) if found is None else found.arn
     try:
         asked.judge(action, arn, stated if found is None else {**conditions_of(found), **stated})
@@ -127,7 +128,7 @@ def signer_or_subject(action: str, asked: Asked, request: Any) -> Identity:  # n
     caller = asked.signer
     if caller.session is not None:
         raise ServiceError("ValidationError", "Must specify userName when calling with non-User credentials")
-    found = next((one for one in asked.stored.identities if one.arn == caller.principal), None)
+    found = _find_in_store(asked, asked.index.identities.get(caller.principal))
     if found is None:
         raise no_such(USER, caller.principal.rpartition("/")[2])
     asked.judge(action, found.arn, conditions_of(found))
@@ -139,10 +140,9 @@ def no_such(kind: IdentityKind, name: str) -> ServiceError:
     return ServiceError("NoSuchEntity", f"The {kind.word} with name {name} cannot be found.")
 
 
-def find(register: Register, account: AccountId, kind: IdentityKind, name: str) -> Identity | None:
-    """Return the user or role with this name; None if there is none."""
-    candidates = [identity for identity in register if identity.arn.endswith(name)]  # faster than splitting each ARN
-    return next((one for one in candidates if one.name == (account, kind.word, name)), None)
+def _find_in_store(asked: Asked, indexed: Identity | None) -> Identity | None:
+    """Return the store's own entry for an identity from the index, which lacks the secret access keys."""
+    return None if indexed is None else asked.stored.identities[find_position(asked.index.stored.identities, indexed)]
 
 
 def of_kind(asked: Asked, kind: IdentityKind) -> list[Identity]:
@@ -171,17 +171,17 @@ def new_identity(kind: IdentityKind, asked: Asked, request: Any) -> Identity:  #
     asked.judge(f"iam:Create{kind.noun}", arn, {**of_request(tags), **stated})
     if tags:  # policies give rights by them, so whoever may not set tags must not bring them along
         asked.judge(f"iam:Tag{kind.noun}", arn, of_request(tags))
-    others = of_kind(asked, kind)
-    require_free_name(kind, others, name)
-    if len(others) >= kind.most:
+    require_free_name(kind, asked, name)
+    if asked.index.kind_counts.get((account, kind.word), 0) >= kind.most:
         raise ServiceError("LimitExceeded", f"Cannot exceed quota for {kind.noun}sPerAccount: {kind.most}")
     require_boundary(asked, boundary)
     return Identity(arn, asked.new_id(kind.prefix), boundary=boundary, tags=with_tags({}, tags), created=asked.now)
 
 
-def require_free_name(kind: IdentityKind, others: list[Identity], name: str) -> None:
+def require_free_name(kind: IdentityKind, asked: Asked, name: str, renamed: Identity | None = None) -> None:
     """Raise ServiceError EntityAlreadyExists if a user or role has this name, on whatever path and in whatever case."""
-    if name.lower() in {name_in(identity.arn).lower() for identity in others}:
+    own_uses = int(renamed is not None and renamed.name[2].lower() == name.lower())
+    if asked.index.name_counts.get((asked.signer.account, kind.word, name.lower()), 0) > own_uses:
         raise ServiceError("EntityAlreadyExists", f"{kind.noun} with name {name} already exists.")
 
 
@@ -202,17 +202,17 @@ def with_identity(stored: StoredRegister, before: Identity | None, after: Identi
 
     Raises ServiceError LimitExceeded if the policies do not fit into the proofs of its requests.
     """
-    if after is None:
-        return replace(stored, identities=tuple([one for one in stored.identities if one is not before]))
-    require_fitting(stored, (after,))
-    if before is None:
-        return replace(stored, identities=(*stored.identities, after))
-    return replace(stored, identities=tuple([after if one is before else one for one in stored.identities]))
+    added = () if after is None else (after,)
+    require_fitting(stored, added)
+    identities = stored.identities
+    position = len(identities) if before is None else find_position(identities, before)
+    return replace(stored, identities=identities[:position] + added + identities[position + 1 :])
 
 
 def require_fitting(stored: StoredRegister, identities: Register) -> None:
     """Raise ServiceError LimitExceeded if the policies of one of these do not fit into the proofs of its requests."""
-    texts = texts_in_force(stored.policies)
+    needs_texts = any(identity.managed or identity.has_managed_boundary for identity in identities)
+    texts = texts_in_force(stored.policies) if needs_texts else {}
     for identity in identities:
         size = resolved(identity, texts).policies_size
         if size > POLICIES_SIZE:

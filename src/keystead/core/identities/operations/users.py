@@ -72,7 +72,7 @@ def _update_user(asked: Asked, request: iam_shapes.UpdateUserRequest) -> Done:
     name = request.new_user_name or user.name[2]
     arn = arn_below(user.account, USER.word, request.new_path or path_in(user.arn), name)
     asked.judge("iam:UpdateUser", arn, conditions_of(user))
-    require_free_name(USER, [one for one in of_kind(asked, USER) if one is not user], name)
+    require_free_name(USER, asked, name, renamed=user)
     return Done(stored=with_identity(asked.stored, user, replace(user, arn=arn)))
 
 

@@ -1,0 +1,69 @@
+"""Access to the directory of the authentication service that does not read an unchanged identity store again."""
+
+from pathlib import Path
+from typing import Final
+
+from keystead.host.system import HostDisk
+from keystead.persistence.sealed_file import FINGERPRINT_BYTES, sealed_file
+from keystead.persistence.shared_register import CREDENTIALS
+
+_FILE_NAME: Final = sealed_file(CREDENTIALS)
+
+
+class StoreFileCache:
+    """The identity store's file as this process last read or wrote it. Any thread may use it."""
+
+    def __init__(self, directory: Path) -> None:
+        """Start with an empty cache for the file in this directory."""
+        self.directory: Final = directory
+        self._file = directory / _FILE_NAME
+        self._cached: tuple[object, bytes | None] = None, None
+
+    def read_stamp(self) -> object:
+        """Return a value that changes when the file is replaced; None if the file cannot be examined."""
+        try:
+            status = self._file.stat()
+        except OSError:
+            return None
+        return status.st_ino, status.st_mtime_ns, status.st_size
+
+    def read(self) -> bytes | None:
+        """Return the content of the file, or None if it does not exist; raises OSError."""
+        stamp, (cached_stamp, content) = self.read_stamp(), self._cached
+        # Inode numbers are reused and timestamps are coarse, so only the random nonce proves that the file is the same.
+        if (
+            content is None
+            or stamp is None
+            or stamp != cached_stamp
+            or self._read_head() != content[:FINGERPRINT_BYTES]
+        ):
+            content = HostDisk(self.directory).read(_FILE_NAME)
+            self._cached = stamp, content
+        return content
+
+    def record_write(self, content: bytes) -> None:
+        """Cache the content that this process has just written."""
+        self._cached = self.read_stamp(), content
+
+    def _read_head(self) -> bytes:
+        with self._file.open("rb", buffering=0) as file:
+            return file.read(FINGERPRINT_BYTES)
+
+
+class IdentityStoreDisk(HostDisk):
+    """A handle of the directory, with its own lock and a shared cache of the identity store's file."""
+
+    def __init__(self, cache: StoreFileCache) -> None:
+        """Use the directory of this cache."""
+        super().__init__(cache.directory)
+        self._cache = cache
+
+    def read(self, name: str) -> bytes | None:
+        """Return the content of a file; None if it does not exist."""
+        return self._cache.read() if name == _FILE_NAME else super().read(name)
+
+    def write(self, name: str, content: bytes) -> None:
+        """Replace a file atomically and durably; raises FileUnchanged if the former content stays."""
+        super().write(name, content)
+        if name == _FILE_NAME:
+            self._cache.record_write(content)

@@ -1,0 +1,67 @@
+"""Finds the entries that differ between two versions of a long tuple, such as the identities of the identity store.
+
+Most changes add, replace or remove one entry. Indexes, sizes and encodings are updated for that entry alone, because
+Python code that visited every entry would compete for the interpreter lock with the thread that signs proofs.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from itertools import compress, count, repeat
+from operator import indexOf, is_, is_not
+from typing import Generic, NamedTuple, TypeVar
+
+Entry = TypeVar("Entry")
+Key = TypeVar("Key")
+Value = TypeVar("Value")
+
+
+class Splice(NamedTuple, Generic[Entry]):
+    """The replacement of a range of entries. Entries between two distant changes are both removed and added."""
+
+    start: int
+    removed: tuple[Entry, ...]
+    added: tuple[Entry, ...]
+
+    def apply_to_tuple(self, values: tuple[Value, ...], compute: Callable[[Entry], Value]) -> tuple[Value, ...]:
+        """Return an updated copy of a tuple that has one value for each entry."""
+        return values[: self.start] + tuple(map(compute, self.added)) + values[self.start + len(self.removed) :]
+
+    def apply_to_dict(
+        self, table: dict[Key, Value], list_items: Callable[[Entry], Iterable[tuple[Key, Value]]]
+    ) -> dict[Key, Value]:
+        """Return an updated copy of a lookup table, in which each entry has its own keys."""
+        updated = table.copy() if self.removed or self.added else table
+        for entry in self.removed:
+            for key, _ in list_items(entry):
+                updated.pop(key, None)
+        for entry in self.added:
+            updated.update(list_items(entry))
+        return updated
+
+    def apply_to_totals(self, totals: dict[Key, int], weigh: Callable[[Entry], tuple[Key, int]]) -> dict[Key, int]:
+        """Return an updated copy of sums by key, without those that become zero."""
+        updated = totals.copy() if self.removed or self.added else totals
+        for sign, entries in ((-1, self.removed), (1, self.added)):
+            for key, amount in map(weigh, entries):
+                if total := updated.pop(key, 0) + sign * amount:
+                    updated[key] = total
+        return updated
+
+
+def find_splice(before: tuple[Entry, ...], after: tuple[Entry, ...]) -> Splice[Entry]:
+    """Return the splice that turns ``before`` into ``after``. Only identical objects count as unchanged."""
+    if before is after:
+        return Splice(0, (), ())
+    start = _count_identical(before, after)
+    old_rest, new_rest = before[start:], after[start:]
+    end = _count_identical(old_rest[::-1], new_rest[::-1])
+    return Splice(start, old_rest[: len(old_rest) - end], new_rest[: len(new_rest) - end])
+
+
+def find_position(entries: tuple[Entry, ...], entry: Entry) -> int:
+    """Return the index of this object among the entries; raises ValueError. The loop runs in C."""
+    return indexOf(map(is_, entries, repeat(entry)), True)  # noqa: FBT003 - the value to search for
+
+
+def _count_identical(first: Sequence[object], second: Sequence[object]) -> int:
+    """Return the length of the common prefix. The loop runs in C."""
+    return next(compress(count(), map(is_not, first, second)), min(len(first), len(second)))
