@@ -18,12 +18,13 @@ from tests.hosts import joining, own_database, pages
 from tests.hosts.load import Load, loaded
 from tests.hosts.machines import Disk, Machine
 from tests.hosts.own_database import PAGE, query, standings, wait_until_complete
-from tests.hosts.site import Site
+from tests.hosts.site import Ciphertext, Site
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2_400)]
 
 PARTITION_ROUNDS = 3
 """With Patroni 3.0, about every second one lost keys."""
+DATA = "--data /var/lib/keystead"
 OF_SERVER = (f"{STATE}/server.pem", f"{STATE}/server.key")
 OF_FRONT_END = (f"{PUBLIC}/users/cryptography.pem",) * 2
 SHARED = ("/var/lib/keystead/cryptography/database.pem",) * 2
@@ -237,6 +238,94 @@ def test_a_host_that_is_cut_off_stops_using_keys_and_a_backup_restores_all(site:
     assert site.client(new.name).decrypt(CiphertextBlob=sealed)["Plaintext"] == b"old"
     new.run("keystead status")
     assert standings(new) == {new.name: "primary"}
+
+
+def test_a_rollback_is_repaired_two_lost_hosts_leave_and_a_continuous_backup_restores_all(site: Site) -> None:
+    """A forced failover to a standby that lacks changes takes the database back in time."""
+    first, *_ = hosts = own_database.three_hosts(site)
+    own_database.wait_for_service_users(site)
+    servers = wait_until_complete(site)
+    primary, lagging = servers["primary"], servers["standby"]
+    lagging.run("mkdir -p /mnt/backup")
+    site.follow(lagging, "continuous-backup.md", "Under systemd")
+    old, client = Ciphertext(site), site.client(primary.name)
+    disabled = client.create_key()["KeyMetadata"]["KeyId"]
+    wait_until(lambda: answer(site.client(lagging.name).encrypt, KeyId=disabled, Plaintext=b"1") == "served")
+    assert wait_until_complete(site) == servers
+
+    lagging.network.run("iptables", "-w", "-A", "OUTPUT", "-p", "tcp", f"--dport={POSTGRESQL_PORT}", "-j", "DROP")
+    wait_until(lambda: standings(primary)[lagging.name] == "behind")
+    lost = client.create_key()["KeyMetadata"]["KeyId"]
+    sealed = client.encrypt(KeyId=lost, Plaintext=b"lost")["CiphertextBlob"]
+    client.disable_key(KeyId=disabled)
+    for host in (primary, servers["synchronous"]):  # the evidence outlasts every service
+        host.run("systemctl restart keystead-coordinator")
+        joining.status_with(host, "4, 4 of them live")
+    (forcing,) = pages.listings(PAGE, "Go on with one host", "sh")
+    site.type(lagging, pages.filled(forcing, {"host-c": lagging.name}))
+    lagging.network.drop_nothing()
+    for host in hosts:
+        joining.status_with(host, "keystead repository recover")
+        assert host.attempt("keystead status").returncode
+        at_host = site.client(host.name, retries=ONCE)
+        assert answer(at_host.encrypt, KeyId=disabled, Plaintext=b"1") == "KMSInternalException"
+        assert answer(at_host.create_key) == "KMSInternalException"
+    old.require_decrypted()
+    assert wait_until_complete(site)["primary"] is lagging
+    assert list_former_data(primary)
+    assert list_former_data(servers["synchronous"])
+    showing, recovering, _ = pages.commands("recover-lost-changes.md", "Put the changes back")
+    assert lost in site.type(first, f"{showing} {DATA}")
+    site.type(first, f"{recovering} {DATA}")
+    for host in hosts:
+        at_host = site.client(host.name, retries=ONCE)
+        assert patiently(lambda at_host=at_host: at_host.decrypt(CiphertextBlob=sealed))["Plaintext"] == b"lost"
+        wait_until(lambda c=at_host: answer(c.encrypt, KeyId=disabled, Plaintext=b"1") == "DisabledException")
+
+    # Changes that other hosts make reach the target too.
+    later = Ciphertext(site)
+    primary.run(f"runuser -u keystead-authentication -- keystead principal put user/alice {DATA}")
+    drill = "rm -rf drill && keystead restore keystead.backup --changes-from /mnt/backup --data drill"
+    wait_until(lambda: "alice" in lagging.run(f"{drill} && keystead principal list --data drill"))
+    for name in ("ada", "cy"):
+        first.copy(name, lagging)
+    backup = lagging.read_all("keystead.backup", "/mnt/backup", "ada")
+
+    go_on_alone(site, lagging)
+    for ciphertext in (old, later, Ciphertext(site)):
+        ciphertext.require_decrypted()
+
+    new = restore_with_changes(site, lagging.name, backup)
+    for ciphertext in (old, later):
+        ciphertext.require_decrypted()
+    assert site.client(new.name).decrypt(CiphertextBlob=sealed)["Plaintext"] == b"lost"
+    assert site.client(new.name).describe_key(KeyId=disabled)["KeyMetadata"]["KeyState"] == "Disabled"
+    assert "alice" in new.run(f"runuser -u keystead-authentication -- keystead principal list {DATA}")
+
+
+def go_on_alone(site: Site, survivor: Machine) -> None:
+    """Lose the other hosts, and remove them with one request. The survivor needs the operators' keys."""
+    others = [host for host in site.hosts.values() if host is not survivor]
+    for host in others:
+        lose(site, site.hosts.pop(host.name))
+    site.type(survivor, *pages.commands(PAGE, "Go on with one host"))
+    removing = pages.quoted(PAGE, "Go on with one host", "keystead domain request")
+    wait_until(lambda: answer(site.client(survivor.name, retries=ONCE).create_key) == "served")
+    joining.approve(site, survivor, pages.filled(removing, {"host-a host-b": " ".join(host.name for host in others)}))
+    wait_until(lambda: standings(survivor) == {survivor.name: "primary"})
+    joining.status_with(survivor, "1, 1 of them live")
+
+
+def restore_with_changes(site: Site, name: str, archive: bytes) -> Machine:
+    """Return a new host that replaces all others, from an archive of a full backup and its target."""
+    site.hosts.clear()
+    new = own_database.machine(site, name)
+    new.run("tar --extract && mkdir -p /mnt && mv mnt/backup /mnt/", archive)
+    site.type(new, pages.commands("continuous-backup.md", "Restore")[0])
+    founding = pages.commands(PAGE, "Set it up")[1]
+    site.type(new, pages.filled(founding, {" --operator-key ben --operator-key cy": "", "host-a": new.name}))
+    site.serve_from(new)
+    return new
 
 
 def approve(site: Site, host: Machine, change: str) -> None:

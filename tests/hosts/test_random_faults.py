@@ -15,12 +15,14 @@ from tests.hosts import debian, own_database
 from tests.hosts.random_faults.report import Report
 from tests.hosts.random_faults.runner import Runner
 from tests.hosts.random_faults.schedule import (
+    ROLES,
     Fault,
     Heal,
     Inject,
     Kind,
     RequireService,
     Step,
+    Wait,
     find_required_endpoints,
     plan_rounds,
 )
@@ -32,6 +34,8 @@ REVISION = os.environ.get("KEYSTEAD_REVISION") or None
 """The Git revision of the program under test; by default the files of this checkout."""
 DISK_BYTES = 16 << 30
 """The file of a disk is sparse, and filling it writes nothing."""
+SECONDS_UNTIL_STANDBY_IS_DROPPED = 10
+"""After which a primary has told etcd that its unreachable standby is no longer synchronous."""
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_800 + 180 * FAULT_COUNT)]
 
@@ -64,11 +68,29 @@ def test_no_acknowledged_change_is_lost_and_service_returns(release: int) -> Non
         require_survival(release, seed, plan_rounds(seed, FAULT_COUNT))
 
 
-def test_a_primary_that_accepts_no_connections_hands_over() -> None:
-    """Patroni alone leaves it in place, and few random schedules have this fault by itself."""
-    fault = Fault(Kind.ONE_WAY_CONNECTIONS, ("primary",), "inbound")
-    steps = [Inject(fault), RequireService(find_required_endpoints([fault])), Heal(fault)]
-    require_survival(min(debian.CODENAMES), 0, [steps])
+def plan_overlap(first: Fault, seconds: float, second: Fault) -> list[Step]:
+    """Return a round that requires service during two faults, which begin some seconds apart."""
+    service = RequireService(find_required_endpoints([first, second]))
+    return [Inject(first), Wait(seconds), Inject(second), service, Heal(second), Heal(first)]
+
+
+def test_a_standby_takes_over_where_patroni_alone_would_wait() -> None:
+    """Few random schedules have these faults in this order."""
+    closed, closed_successor = (Fault(Kind.ONE_WAY_CONNECTIONS, (role,), "inbound") for role in ROLES[:2])
+    frozen_etcd, power_cut = Fault(Kind.FREEZE, ("primary",), "etcd"), Fault(Kind.POWER_CUT, ("primary",))
+    rounds = [
+        [Inject(closed), RequireService(find_required_endpoints([closed])), Heal(closed)],
+        # Failsafe mode keeps the primary: first while etcd names a synchronous standby, then while it names none.
+        plan_overlap(frozen_etcd, 2, closed),
+        plan_overlap(closed, SECONDS_UNTIL_STANDBY_IS_DROPPED, frozen_etcd),
+        plan_overlap(closed, SECONDS_UNTIL_STANDBY_IS_DROPPED, power_cut),
+        # The successor begins a timeline that no other server ever sees.
+        [
+            *(Inject(closed_successor), Inject(power_cut), Wait(35), Heal(power_cut)),
+            *(RequireService(find_required_endpoints([closed_successor])), Heal(closed_successor)),
+        ],
+    ]
+    require_survival(min(debian.CODENAMES), 0, rounds)
 
 
 def test_a_power_cut_loses_unflushed_data_and_a_full_disk_refuses_writes() -> None:

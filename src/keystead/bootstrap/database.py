@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.bootstrap.configured import pinned_domain
+from keystead.bootstrap.runtime.trust_anchors import pinned_domain
 from keystead.bootstrap.serving import Log, run, until_stopped
 from keystead.bootstrap.watched import watched
 from keystead.core.database_hosts import POSTGRESQL_PORT
@@ -77,7 +77,7 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
             agent.run(domain.state, domain.other_agents, domain.is_upgraded),
             agent.maintain_users(GrantKeeper(repository)),
             agent.end_strangers(server),
-            agent.step_down_when_unreachable(server),
+            agent.take_over_when_stalled(server),
             agent.remove_expired_copies(clock, reader),
             agent.monitor.watch_servers(agent.list_hosts),
             agent.monitor.watch_disks(lambda: domain.other_agents() if domain.is_upgraded() else {}),

@@ -4,7 +4,7 @@ What etcd says about them is not used: it names a dead primary until its lease e
 """
 
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Annotated, Final, Literal, TypeAlias
 
 import msgspec
@@ -12,7 +12,6 @@ import msgspec
 Standing: TypeAlias = Literal["primary", "synchronous", "standby", "behind", "away"]
 
 MIN_SAFE_PATRONI_VERSION: Final = "4.0.6"
-MIN_HOSTS_FOR_FAILOVER: Final = 3
 MAX_STANDBY_LAG_BYTES: Final = 16 << 20
 MIN_FREE_DISK_BYTES: Final = 128 << 20
 """With less, a disk counts as full: PostgreSQL extends its log by 16 MiB at a time, and etcd by 64 MB."""
@@ -33,11 +32,16 @@ class Replica(msgspec.Struct, frozen=True):
 
 
 class LogPosition(msgspec.Struct, frozen=True):
-    """How far a server is in the write-ahead log: a primary has the first field, a standby the others."""
+    """How far a server is in the write-ahead log: a primary has the first field, a standby the second."""
 
     location: int | None = None
     replayed_location: int | None = None
-    received_location: int | None = None
+
+
+class Tags(msgspec.Struct, frozen=True):
+    """The tags in the configuration that Patroni has loaded."""
+
+    nostream: bool = False
 
 
 class ServerStatus(msgspec.Struct, frozen=True):
@@ -51,6 +55,9 @@ class ServerStatus(msgspec.Struct, frozen=True):
     """Whether etcd names it as the server that may take over."""
     xlog: LogPosition = LogPosition()
     replication: tuple[Replica, ...] = ()
+    replication_state: str | None = None
+    """``streaming`` on a standby that is connected to a primary."""
+    tags: Tags = Tags()
 
     @property
     def is_running(self) -> bool:
@@ -118,25 +125,3 @@ def should_hand_over(host: str, standings: Mapping[str, Standing], disks: Mappin
     # The margin keeps two hosts whose disks fill alike from handing over to each other in turn.
     has_space = successor not in disks or disks[successor].free_bytes >= 2 * MIN_FREE_DISK_BYTES
     return disks[host].free_bytes < MIN_FREE_DISK_BYTES and has_space
-
-
-def choose_successor(host: str, hosts: Collection[str], statuses: Mapping[str, ServerStatus]) -> str | None:
-    """Return the standby that should replace a host's primary to which no standby is connected, if one safely can.
-
-    Each acknowledged commit is on some standby, so the one that is furthest ahead of all of them has every one.
-    """
-    if len(hosts) < MIN_HOSTS_FOR_FAILOVER or any(name not in statuses for name in hosts):
-        return None
-    primary, standbys = statuses[host], {name: statuses[name] for name in hosts if name != host}
-    if not primary.is_primary or primary.replication:
-        return None
-    positions: dict[str, tuple[int, int]] = {}
-    for name, standby in standbys.items():
-        timeline, replayed = standby.timeline, standby.xlog.replayed_location
-        # While etcd names a synchronous standby, that one may take over at any moment, and make this choice obsolete.
-        if not standby.is_running or standby.is_primary or standby.sync_standby or not timeline or not replayed:
-            return None
-        positions[name] = (timeline, max(replayed, standby.xlog.received_location or 0))
-    successor = max(positions, key=positions.__getitem__)
-    # A standby on an earlier timeline would begin a second one with the number of the primary's.
-    return successor if standbys[successor].timeline == primary.timeline else None

@@ -1,6 +1,7 @@
 """The database agent, with a member of etcd and a Patroni that only take note."""
 
 import asyncio
+import json
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
@@ -9,7 +10,7 @@ from msgspec.structs import replace
 
 from keystead.core.database_hosts import Member, Step, member_name, member_url
 from keystead.core.domain.state import DomainState
-from keystead.services.database import agent, files
+from keystead.services.database import agent, etcd, files, patroni
 from tests.simulators.database_hosts import SimulatedHost, domain_of
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 
@@ -22,10 +23,10 @@ MEMBERS = [
 
 def steps_after(states: list[DomainState], folder: Path, monkeypatch: pytest.MonkeyPatch) -> list[Step]:
     """Return what etcd was told by agents of which each saw one state, and began with the files of the one before."""
-    etcd, patroni = AsyncMock(), AsyncMock()
-    etcd.members.return_value = MEMBERS
-    monkeypatch.setattr(agent, "Etcd", lambda *_: etcd)
-    monkeypatch.setattr(agent.patroni, "Patroni", lambda *_: patroni)
+    local_etcd = AsyncMock()
+    local_etcd.members.return_value = MEMBERS
+    monkeypatch.setattr(agent, "Etcd", lambda *_: local_etcd)
+    monkeypatch.setattr(agent.patroni, "Patroni", lambda *_: AsyncMock())
     monkeypatch.setattr(agent, "exchange", AsyncMock(return_value=B.signed()))
     monkeypatch.setattr(agent, "LOOK", 0)
     disk, folders = MemoryDisk(SeededRandomness(0, "disk")), files.Folders(folder, folder, folder, folder)
@@ -33,7 +34,7 @@ def steps_after(states: list[DomainState], folder: Path, monkeypatch: pytest.Mon
         one = agent.Agent(A.introduction, folders, disk, disk, Mock(), Mock())
         with pytest.raises(EOFError):
             asyncio.run(one.run(Mock(side_effect=[state, EOFError]), lambda: {"host-b": "its agent"}, lambda: False))
-    return [call.args[0] for call in etcd.take.call_args_list]
+    return [call.args[0] for call in local_etcd.take.call_args_list]
 
 
 @pytest.mark.parametrize(("version", "steps"), [(1, []), (3, [Step("remove", B.introduction, 1)])])
@@ -43,3 +44,55 @@ def test_only_a_newer_domain_removes_a_host(
     """Whoever can write the domain's directory could otherwise shrink the majority, by hiding versions."""
     states = [replace(domain_of(A, B), version=2), replace(domain_of(A), version=version)]
     assert steps_after(states, tmp_path, monkeypatch) == steps
+
+
+def test_no_takeover_begins_after_a_removal_until_a_remaining_host_has_every_commit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The removed host may have been the only standby with the last commits."""
+    local_etcd, disk = AsyncMock(), MemoryDisk(SeededRandomness(0, "disk"))
+    monkeypatch.setattr(agent, "Etcd", lambda *_: local_etcd)
+    monkeypatch.setattr(agent.patroni, "Patroni", lambda *_: AsyncMock())
+    monkeypatch.setattr(agent, "exchange", AsyncMock(return_value=B.signed()))
+    monkeypatch.setattr(agent, "LOOK", 0)
+
+    def list_hosts_after(
+        state: DomainState, members: list[Member], others: str, standings: dict[str, str]
+    ) -> list[str]:
+        local_etcd.members.return_value = members
+        restarted = agent.Agent(A.introduction, files.Folders(*[tmp_path] * 4), disk, disk, Mock(), Mock())
+        restarted.monitor.standings = standings
+        with pytest.raises(EOFError):
+            asyncio.run(
+                restarted.run(Mock(side_effect=[state, EOFError]), lambda: dict.fromkeys(others.split(), ""), bool)
+            )
+        return restarted.list_takeover_hosts()
+
+    both, reduced = replace(domain_of(A, B), version=2), replace(domain_of(A), version=3)
+    assert list_hosts_after(domain_of(A), MEMBERS, "", {}) == []  # etcd has a member that this agent does not know
+    assert list_hosts_after(both, MEMBERS, "host-b", {}) == ["host-a", "host-b"]
+    assert list_hosts_after(reduced, MEMBERS[:1], "", {"host-a": "primary", "host-b": "synchronous"}) == []
+    assert list_hosts_after(reduced, MEMBERS[:1], "", {"host-a": "standby"}) == []
+    assert list_hosts_after(reduced, MEMBERS[:1], "", {"host-a": "synchronous"}) == ["host-a"]
+
+
+@pytest.mark.parametrize("is_fenced", [False, True])
+def test_the_fence_is_read_back_from_the_stored_configuration(tmp_path: Path, *, is_fenced: bool) -> None:
+    folders = files.Folders(*[tmp_path] * 4)
+    stored = json.dumps(patroni.configuration(A.introduction, folders, "", may_found=False, is_fenced=is_fenced))
+    assert patroni.is_configured_as_fenced(stored.encode()) is is_fenced
+
+
+def test_the_request_to_go_on_alone_stays_until_etcd_has_started_with_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The agent still polls between the operator's ``touch`` and the restart."""
+    monkeypatch.setattr(etcd, "JsonServer", lambda *_: Mock(ask=AsyncMock(return_value=Mock(members=[]))))
+    monkeypatch.setattr(asyncio, "create_subprocess_exec", AsyncMock())
+    member, marker = etcd.Etcd(A.introduction, files.Folders(*[tmp_path] * 4)), tmp_path / files.ALONE
+    marker.touch()
+    asyncio.run(member.members())
+    assert marker.exists()
+    asyncio.run(member.keep_running([]))
+    asyncio.run(member.members())
+    assert not marker.exists()

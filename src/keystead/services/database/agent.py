@@ -19,11 +19,12 @@ from keystead.persistence.database import Queries
 from keystead.primitives.digest import sha256
 from keystead.services.database import files, former_data, patroni
 from keystead.services.database.client_certificates import ClientCertificates
+from keystead.services.database.cluster_records import ClusterRecords
 from keystead.services.database.etcd import Etcd
 from keystead.services.database.event_log import EventLog
 from keystead.services.database.grants import GrantKeeper
 from keystead.services.database.health_monitor import HealthMonitor
-from keystead.services.database.unreachable_primary import UnreachablePrimaryGuard
+from keystead.services.database.takeover import Takeover
 from keystead.transport.exchange import exchange
 
 LOOK: Final = 1.0
@@ -57,7 +58,15 @@ class Agent:
         self._is_reloaded = False
         self._clients = ClientCertificates(own, folders, disk, public, log)
         self.monitor = HealthMonitor(own, folders, network, log)
-        self._guard = UnreachablePrimaryGuard(own.name, patroni.StatusProbe(folders), self._patroni, log)
+        self._takeover = Takeover(
+            own.name,
+            ClusterRecords(own.name, self._etcd),
+            self._patroni,
+            folders.own / files.DATA / "pg_wal",
+            log,
+            is_fenced=patroni.is_configured_as_fenced(disk.read(files.PATRONI)),
+        )
+        self._member_count = 0
         self._problem = "it has just started"
 
     def report(self) -> Report:
@@ -104,9 +113,14 @@ class Agent:
                 await server.fetch(_END_STRANGERS, (signers, CLIENT_USER, revoked))
             await asyncio.sleep(LOOK)
 
-    async def step_down_when_unreachable(self, server: Queries) -> None:
-        """Have this host's primary hand over whenever no standby can connect to it, until cancelled."""
-        await self._guard.run(self.list_hosts, lambda: self.monitor.statuses, server)
+    async def take_over_when_stalled(self, server: Queries) -> None:
+        """Take part in replacing a primary that no standby streams from, until cancelled."""
+        await self._takeover.run(self.list_takeover_hosts, lambda: self.monitor.statuses, server)
+
+    def list_takeover_hosts(self) -> list[str]:
+        """Return the names of all hosts; none if a server that is not among them may have the last commits."""
+        is_complete = self._member_count == len(self._all) and self._disk.read(files.HOST_REMOVED) is None
+        return [host.name for host in self._all] if is_complete else []
 
     async def maintain_users(self, grants: GrantKeeper) -> None:
         """Keep the users of the services up to date, and have this host's roles log in as these, until cancelled."""
@@ -145,6 +159,7 @@ class Agent:
             await self._etcd.stop()  # it reads them only when it starts
         await self._etcd.keep_running(self._others)
         members = await self._etcd.members()
+        self._member_count = len(members)
         self._in_etcd = {host.name for host in self._others if any(one.is_of(host) for one in members)}
         if state is not None:
             await self._change_members(members, state, answering)
@@ -175,6 +190,7 @@ class Agent:
     ) -> None:
         hosts = tuple(database_hosts.trusted(members, self._accepted.hosts, state))
         if hosts != self._accepted.hosts:
+            self._disk.write(files.HOST_REMOVED, b"")
             self._store(files.AcceptedHosts(state.version, hosts))
         step = database_hosts.next_step(members, hosts, state, answering)
         if step is not None:
@@ -192,6 +208,9 @@ class Agent:
             await self._patroni.reload()
             self._is_reloaded = True
         found = self.monitor.standings
+        has_replicated = "synchronous" in found.values() and found.keys() == {host.name for host in self._all}
+        if has_replicated and self._disk.read(files.HOST_REMOVED) is not None:
+            self._disk.remove(files.HOST_REMOVED)
         # Not before there is one: while the second host copies the database, changes would wait.
         require_standby = False if is_alone else True if "synchronous" in found.values() else None
         if "primary" in found.values() or require_standby is not None:  # before that, there may be no settings yet
@@ -221,7 +240,7 @@ class Agent:
             self._folders,
             str(self._folders.own / name),
             may_found=not self._others,
-            admit_standbys=not self._guard.is_fencing,
+            is_fenced=self._takeover.is_fenced,
         )
         if _renew(self._disk, files.PATRONI, msgspec.json.format(msgspec.json.encode(chosen))):  # JSON is YAML
             self._is_reloaded = False

@@ -1,7 +1,7 @@
 """Runs this host's member of etcd, and changes who the members are."""
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -42,13 +42,22 @@ class _List(msgspec.Struct, frozen=True):
     members: list[_Listed]
 
 
-class _KeyValue(msgspec.Struct, frozen=True):
+class Entry(msgspec.Struct, frozen=True):
+    """A key of etcd."""
+
     key: bytes
     value: bytes = b""
+    lease: int = 0
+    mod_revision: int = 0
+    """The revision at which it was last written."""
+
+
+class _TransactionResult(msgspec.Struct, frozen=True):
+    succeeded: bool = False
 
 
 class _Range(msgspec.Struct, frozen=True):
-    kvs: list[_KeyValue] = []
+    kvs: list[Entry] = []
 
 
 class Etcd:
@@ -60,13 +69,15 @@ class Etcd:
         self._data = folders.own / "etcd"
         self._local = JsonServer(LOOPBACK, LOCAL_ETCD_PORT, own.server_certificate, folders.certificate, folders.key)
         self._process: asyncio.subprocess.Process | None = None
+        self._was_started_alone = False
 
     async def keep_running(self, others: Iterable[Introduction]) -> None:
         """Start it unless it runs. Raises PeerUnavailable while it is new, and none of the others has added it."""
         if self._process is not None and self._process.returncode is None:
             return
         has_data = any(self._data.glob("member/wal/*.wal"))
-        if (self._folders.own / ALONE).exists():
+        self._was_started_alone = (self._folders.own / ALONE).exists()
+        if self._was_started_alone:
             first = ["--force-new-cluster"] if has_data else []
             first.append(f"--initial-cluster={member_name(self._own)}={member_url(self._own)}")
         elif has_data:
@@ -93,7 +104,9 @@ class Etcd:
     async def members(self) -> list[Member]:
         """Return all members; raises PeerUnavailable, also while this one does not vote."""
         listed = await self._local.ask("POST", "/v3/cluster/member/list", _List, {})
-        (self._folders.own / ALONE).unlink(missing_ok=True)
+        if self._was_started_alone:  # otherwise an operator has just created the file, for the next start
+            (self._folders.own / ALONE).unlink(missing_ok=True)
+            self._was_started_alone = False
         return [one.member for one in listed.members]
 
     async def take(self, step: Step) -> None:
@@ -112,6 +125,30 @@ class Etcd:
     async def put(self, key: str, value: bytes) -> None:
         """Store a value; raises PeerUnavailable."""
         await self._local.send("POST", "/v3/kv/put", {"key": key.encode(), "value": value})
+
+    async def read_all(self, revision: int = 0) -> dict[str, Entry]:
+        """Return all keys as a majority has them, now or at an earlier revision; raises PeerUnavailable."""
+        request = {"key": b"\0", "range_end": b"\0", "revision": str(revision)}
+        found = await self._local.ask("POST", "/v3/kv/range", _Range, request)
+        return {entry.key.decode(errors="replace"): entry for entry in found.kvs}
+
+    async def put_if_unchanged(self, revisions: Mapping[str, int], entries: Iterable[Entry]) -> bool:
+        """Store entries atomically if some keys still have these revisions; raises PeerUnavailable."""
+        request = {
+            "compare": [
+                {"key": key.encode(), "target": "MOD", "result": "EQUAL", "mod_revision": str(revision)}
+                for key, revision in revisions.items()
+            ],
+            "success": [
+                {"request_put": {"key": entry.key, "value": entry.value, "lease": str(entry.lease)}}
+                for entry in entries
+            ],
+        }
+        return (await self._local.ask("POST", "/v3/kv/txn", _TransactionResult, request)).succeeded
+
+    async def delete(self, key: str) -> None:
+        """Delete a key if it exists; raises PeerUnavailable."""
+        await self._local.send("POST", "/v3/kv/deleterange", {"key": key.encode()})
 
     async def _members_with_this(self, others: Iterable[Introduction]) -> Sequence[Member]:
         folders = self._folders

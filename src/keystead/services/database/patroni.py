@@ -6,7 +6,9 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from keystead.core.database_health import ServerStatus
+import msgspec
+
+from keystead.core.database_health import ServerStatus, Tags
 from keystead.core.database_hosts import LOCAL_ETCD_PORT, PATRONI_PORT, POSTGRESQL_PORT
 from keystead.core.protocols.introductions import CLIENT_USER, SERVER_USER, Introduction
 from keystead.errors import PeerUnavailable
@@ -46,6 +48,10 @@ _FORMER_DEFAULTS: Final = {"ttl": 12}
 _CLONE_COMMAND: Final = (sys.executable, "-I", "-m", "keystead.bootstrap.database_clone")
 
 
+class _StoredConfiguration(msgspec.Struct, frozen=True):
+    tags: Tags = Tags()
+
+
 def find_outdated_settings(
     current: Mapping[str, Any], defaults: Mapping[str, Any] = _SHARED, former: Mapping[str, Any] = _FORMER_DEFAULTS
 ) -> dict[str, Any]:
@@ -62,7 +68,7 @@ def find_outdated_settings(
 
 
 def configuration(
-    own: Introduction, folders: Folders, servers: str, *, may_found: bool, admit_standbys: bool = True
+    own: Introduction, folders: Folders, servers: str, *, may_found: bool, is_fenced: bool = False
 ) -> dict[str, Any]:
     """Return the configuration of Patroni. It reads the file ``servers`` anew only if that has another name."""
     tls = {"certfile": folders.certificate, "keyfile": folders.key}
@@ -87,7 +93,8 @@ def configuration(
             "key": folders.key,
         },
         "watchdog": {"mode": "off"},
-        "postgresql": _postgresql(own, folders, admit_standbys=admit_standbys),
+        "tags": {"nostream": is_fenced},
+        "postgresql": _postgresql(own, folders),
     }
     if may_found:
         statements = [part for one in _FIRST_STATEMENTS for part in ("-c", one)]
@@ -100,7 +107,15 @@ def configuration(
     return found
 
 
-def _postgresql(own: Introduction, folders: Folders, *, admit_standbys: bool) -> dict[str, Any]:
+def is_configured_as_fenced(stored: bytes | None) -> bool:
+    """Return whether a stored configuration keeps the server from streaming."""
+    try:
+        return stored is not None and msgspec.json.decode(stored, type=_StoredConfiguration).tags.nostream
+    except msgspec.DecodeError:  # edited by hand; the agent first withdraws any vote, and then stops fencing
+        return True
+
+
+def _postgresql(own: Introduction, folders: Folders) -> dict[str, Any]:
     tls = {
         "sslmode": "verify-full",
         "sslrootcert": folders.servers,
@@ -132,7 +147,7 @@ def _postgresql(own: Introduction, folders: Folders, *, admit_standbys: bool) ->
             "local replication all peer map=servers",
             f"hostssl keystead {','.join(clients)} all cert",
             f"hostssl all {SUPERUSER},{_REPLICATOR} all cert map=servers",
-            *([f"hostssl replication {_REPLICATOR} all cert map=servers"] if admit_standbys else []),
+            f"hostssl replication {_REPLICATOR} all cert map=servers",
         ],
         "pg_ident": [f"servers {SERVER_USER} {user}" for user in (SUPERUSER, _REPLICATOR, READER)],
         "parameters": {
@@ -192,10 +207,6 @@ class Patroni:
     async def switch_over(self, successor: str) -> None:
         """Have this host's primary hand over to the synchronous standby."""
         await self._local.send("POST", "/switchover", {"leader": self._name, "candidate": successor})
-
-    async def fail_over(self, successor: str) -> None:
-        """Have the primary hand over to any standby. Patroni does not check that this one has every change."""
-        await self._local.send("POST", "/failover", {"candidate": successor})
 
     async def update_settings(self, *, require_standby: bool | None) -> dict[str, Any]:
         """Bring the shared settings up to date, and return those that were changed.

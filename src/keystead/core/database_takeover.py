@@ -1,0 +1,87 @@
+"""Decides which standby replaces a primary that confirms no commit, where Patroni alone would leave it in place.
+
+``spec/own-database.md``, section 6, has the protocol and the argument that it loses no acknowledged commit.
+"""
+
+from collections.abc import Collection, Mapping
+from typing import Final
+
+import msgspec
+
+from keystead.core.database_health import ServerStatus, is_safe_patroni
+
+MIN_HOSTS: Final = 3
+UNKNOWN_TIMELINE_MARGIN: Final = 10
+"""Number of timelines to skip if etcd no longer knows that of the former primary."""
+
+
+class Vote(msgspec.Struct, frozen=True):
+    """A standby's position, with its promise to stream from no server while this record exists."""
+
+    sync_revision: int
+    timeline: int
+    position: int
+
+
+class ClusterState(msgspec.Struct, frozen=True):
+    """What etcd holds about the primary and its standbys, at one revision."""
+
+    lock_holder: str | None
+    """The host that has Patroni's leader key."""
+    last_primary: str | None
+    """The host that has written Patroni's ``sync`` key. It does so before it is promoted."""
+    synchronous_standby: str | None
+    sync_revision: int
+    """The revision at which that key was last written."""
+    is_strict: bool
+    """Whether each commit waits for a standby, also while none is named as synchronous."""
+    is_paused: bool
+    """Whether an operator has turned off automatic failover."""
+    votes: Mapping[str, Vote]
+
+
+def list_voters(state: ClusterState, hosts: Collection[str], statuses: Mapping[str, ServerStatus]) -> list[str]:
+    """Return the standbys that together have every acknowledged commit, if none of them streams; otherwise none."""
+    if len(hosts) < MIN_HOSTS or not state.is_strict or state.is_paused or state.last_primary is None:
+        return []
+    if state.synchronous_standby is None:
+        voters = sorted(host for host in hosts if host != state.last_primary)
+        is_allowed = state.lock_holder in {None, state.last_primary}
+    else:
+        voters = [state.synchronous_standby]
+        is_allowed = state.lock_holder is None  # a primary that reaches etcd chooses another standby by itself
+    return voters if is_allowed and all(is_disconnected_standby(statuses.get(voter)) for voter in voters) else []
+
+
+def is_disconnected_standby(status: ServerStatus | None) -> bool:
+    """Return whether a server runs as a standby, streams from no primary, and has a Patroni that can keep it so."""
+    return (
+        status is not None
+        and status.is_running
+        and not status.is_primary
+        and status.replication_state != "streaming"
+        and is_safe_patroni(status.patroni.version)
+    )
+
+
+def choose_successor(state: ClusterState, voters: Collection[str]) -> str | None:
+    """Return the voter that is furthest ahead, by timeline and then position; None until all have voted."""
+    positions = {
+        voter: (vote.timeline, vote.position)
+        for voter, vote in state.votes.items()
+        if voter in voters and vote.sync_revision == state.sync_revision
+    }
+    if not voters or len(positions) < len(voters):
+        return None
+    return max(sorted(positions), key=positions.__getitem__)
+
+
+def find_last_used_timeline(own: int, reserved: int, former: int | None, *, was_promoted: bool) -> int:
+    """Return the highest timeline that any server may have begun. The successor must begin a later one.
+
+    ``own`` is the successor's timeline, and ``reserved`` the one that the previous takeover began. ``former`` is that
+    of the last primary when it wrote the ``sync`` key, and ``was_promoted`` says whether it was the primary by then.
+    """
+    if former is None:
+        return max(own, reserved) + UNKNOWN_TIMELINE_MARGIN
+    return max(own, reserved, former if was_promoted else former + 1)

@@ -1,0 +1,116 @@
+"""Reads and changes the records in etcd that a takeover depends on: Patroni's own keys, and the standbys' votes."""
+
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from typing import Final, TypeVar
+
+import msgspec
+
+from keystead.core.database_takeover import ClusterState, Vote, find_last_used_timeline
+from keystead.errors import PeerUnavailable
+from keystead.services.database.etcd import Entry, Etcd
+
+T = TypeVar("T")
+
+_LEADER: Final = "/service/keystead/leader"
+_SYNC: Final = "/service/keystead/sync"
+_CONFIG: Final = "/service/keystead/config"
+_MEMBERS: Final = "/service/keystead/members/"
+_VOTES: Final = "/keystead/takeover/votes/"
+_RESERVED_TIMELINE: Final = "/keystead/takeover/timeline"
+
+
+class _Sync(msgspec.Struct, frozen=True):
+    leader: str | None = None
+    sync_standby: str | None = None
+
+
+class _Config(msgspec.Struct, frozen=True):
+    synchronous_mode: bool = False
+    synchronous_mode_strict: bool = False
+    pause: bool = False
+
+
+class _Member(msgspec.Struct, frozen=True):
+    role: str | None = None
+    timeline: int | None = None
+
+
+class Snapshot:
+    """All keys of etcd at one revision. A malformed value counts as missing."""
+
+    def __init__(self, entries: Mapping[str, Entry]) -> None:
+        self._entries = entries
+        sync, config = self.decode(_SYNC, _Sync) or _Sync(), self.decode(_CONFIG, _Config) or _Config()
+        votes = {key.removeprefix(_VOTES): self.decode(key, Vote) for key in entries if key.startswith(_VOTES)}
+        self.state = ClusterState(
+            lock_holder=entries[_LEADER].value.decode(errors="replace") if _LEADER in entries else None,
+            last_primary=sync.leader or None,
+            synchronous_standby=sync.sync_standby or None,
+            sync_revision=self.get_revisions([_SYNC])[_SYNC],
+            is_strict=config.synchronous_mode and config.synchronous_mode_strict,
+            is_paused=config.pause,
+            votes={host: vote for host, vote in votes.items() if vote is not None},
+        )
+
+    def decode(self, key: str, kind: type[T]) -> T | None:
+        """Return the JSON value of a key."""
+        with suppress(KeyError, msgspec.DecodeError):
+            return msgspec.json.decode(self._entries[key].value, type=kind)
+        return None
+
+    def get_revisions(self, keys: Collection[str]) -> dict[str, int]:
+        """Return the revision at which each key was last written; 0 for a missing key."""
+        return {key: self._entries[key].mod_revision if key in self._entries else 0 for key in keys}
+
+    def get_lease(self, host: str) -> int:
+        """Return the lease that a host's Patroni keeps alive; 0 if it has none."""
+        entry = self._entries.get(_MEMBERS + host)
+        return 0 if entry is None else entry.lease
+
+
+class ClusterRecords:
+    """The records as one host uses them. Every method raises PeerUnavailable."""
+
+    def __init__(self, host: str, etcd: Etcd) -> None:
+        self._host = host
+        self._etcd = etcd
+
+    async def read(self) -> Snapshot:
+        """Return the current records, which a majority of etcd has confirmed."""
+        return Snapshot(await self._etcd.read_all())
+
+    async def cast_vote(self, snapshot: Snapshot, vote: Vote) -> None:
+        """Publish this host's vote, unless the primary has changed since the snapshot."""
+        entry = Entry((_VOTES + self._host).encode(), msgspec.json.encode(vote))
+        await self._etcd.put_if_unchanged(snapshot.get_revisions([_LEADER, _SYNC]), [entry])
+
+    async def withdraw_vote(self) -> None:
+        """Delete this host's vote. No takeover that counted it can succeed afterwards."""
+        await self._etcd.delete(_VOTES + self._host)
+
+    async def find_last_used_timeline(self, snapshot: Snapshot) -> int:
+        """Return the highest timeline that any server may have begun. This host must have voted."""
+        state, former = snapshot.state, _Member()
+        with suppress(PeerUnavailable):  # etcd keeps earlier revisions for an hour
+            earlier = Snapshot(await self._etcd.read_all(state.sync_revision))
+            former = earlier.decode(f"{_MEMBERS}{state.last_primary}", _Member) or former
+        own, reserved = state.votes[self._host].timeline, snapshot.decode(_RESERVED_TIMELINE, int) or 0
+        return find_last_used_timeline(own, reserved, former.timeline, was_promoted=former.role == "primary")
+
+    async def take_over(self, snapshot: Snapshot, voters: Collection[str], new_timeline: int) -> bool:
+        """Give the leader key to this host's Patroni, which then promotes its server; return whether that was done.
+
+        Nothing changes unless the leader key, the ``sync`` key, the settings and all votes are as in the snapshot.
+        """
+        lease = snapshot.get_lease(self._host)
+        if not lease:  # without a lease the key would never expire
+            return False
+        keys = [_LEADER, _SYNC, _CONFIG, *(_VOTES + voter for voter in voters)]
+        entries = [
+            Entry(_LEADER.encode(), self._host.encode(), lease=lease),
+            # The former primary updates this key only by compare-and-swap, so it can no longer name a standby.
+            Entry(_SYNC.encode(), msgspec.json.encode(_Sync(leader=self._host))),
+            Entry(_RESERVED_TIMELINE.encode(), msgspec.json.encode(new_timeline)),
+        ]
+        return await self._etcd.put_if_unchanged(snapshot.get_revisions(keys), entries)

@@ -1,0 +1,248 @@
+"""A standby replaces a primary that confirms no commit, but only one that has every acknowledged change."""
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import msgspec
+import pytest
+
+from keystead.core.database_health import ServerStatus
+from keystead.core.database_takeover import UNKNOWN_TIMELINE_MARGIN, find_last_used_timeline
+from keystead.errors import PeerUnavailable
+from keystead.services.database import skipped_timelines
+from keystead.services.database.cluster_records import ClusterRecords
+from keystead.services.database.etcd import Entry
+from keystead.services.database.takeover import MAX_FENCED_POLLS, POLLS_BEFORE_FENCING, Takeover
+
+LEADER, SYNC, CONFIG = (f"/service/keystead/{name}" for name in ("leader", "sync", "config"))
+STRICT = {"synchronous_mode": True, "synchronous_mode_strict": True}
+POLLS_FOR_TAKEOVER = POLLS_BEFORE_FENCING + 5
+LEASES = {"a": 1, "b": 2, "c": 3}
+
+
+class MemoryEtcd:
+    """The keys of etcd at each revision."""
+
+    def __init__(self) -> None:
+        self.revisions: list[dict[str, Entry]] = [{}]
+        self.before_transaction = lambda: None
+        self.can_delete = True
+
+    def write(self, key: str, value: object, lease: int = 0) -> None:
+        encoded = value if isinstance(value, bytes) else msgspec.json.encode(value)
+        self.revisions.append(self.revisions[-1] | {key: Entry(key.encode(), encoded, lease, len(self.revisions))})
+
+    def remove(self, key: str) -> None:
+        self.revisions.append({name: entry for name, entry in self.revisions[-1].items() if name != key})
+
+    async def read_all(self, revision: int = 0) -> dict[str, Entry]:
+        return self.revisions[revision or -1]
+
+    async def put_if_unchanged(self, revisions: Mapping[str, int], entries: Iterable[Entry]) -> bool:
+        self.before_transaction()
+        if any(self.revisions[-1].get(key, Entry(b"")).mod_revision != seen for key, seen in revisions.items()):
+            return False
+        for entry in entries:
+            self.write(entry.key.decode(), entry.value, entry.lease)
+        return True
+
+    async def delete(self, key: str) -> None:
+        if not self.can_delete:
+            raise PeerUnavailable("no majority")
+        self.remove(key)
+
+
+class Standby:
+    """The PostgreSQL, Patroni and agent of a host."""
+
+    def __init__(self, name: str, position: int, etcd: MemoryEtcd, directory: Path) -> None:
+        self.position: int | None = position
+        self.fields: dict[str, Any] = {}
+        self.wal_directory = directory / name
+        self.wal_directory.mkdir()
+        self._arguments = (name, ClusterRecords(name, etcd), self, self.wal_directory, Mock())
+        self.start_agent(is_fenced=False)
+
+    def start_agent(self, *, is_fenced: bool) -> None:
+        self.agent = Takeover(*self._arguments, is_fenced=is_fenced)
+
+    @property
+    def status(self) -> ServerStatus:
+        defaults = {"patroni": {"version": "4.1.5"}, "state": "running", "role": "replica", "timeline": 2}
+        return msgspec.convert(defaults | {"tags": {"nostream": self.agent.is_fenced}} | self.fields, ServerStatus)
+
+    async def fetch_status(self) -> ServerStatus:
+        return self.status
+
+    async def fetch(self, statement: str) -> list[tuple[int]]:
+        return [] if self.position is None else [(self.position,)]
+
+
+class Cluster:
+    """The primary ``a`` holds the leader key on timeline 2 and names no standby. ``b`` is ahead of ``c``."""
+
+    def __init__(self, directory: Path) -> None:
+        self.etcd = MemoryEtcd()
+        self.hosts = list("abc")
+        self.b, self.c = Standby("b", 20, self.etcd, directory), Standby("c", 10, self.etcd, directory)
+        self.etcd.write(CONFIG, STRICT)
+        self.etcd.write(LEADER, b"a", LEASES["a"])
+        for name in "bc":
+            self.etcd.write(f"/service/keystead/members/{name}", {}, LEASES[name])
+        self.write_sync_key(None)
+
+    def write_sync_key(self, standby: str | None, role: str = "primary") -> None:
+        self.etcd.write("/service/keystead/members/a", {"role": role, "timeline": 2}, LEASES["a"])
+        self.etcd.write(SYNC, {"leader": "a", "sync_standby": standby})
+
+    def poll(self, count: int = POLLS_FOR_TAKEOVER, standbys: Iterable[Standby] = ()) -> str | None:
+        """Let the agents of some standbys or of both poll, and return the holder of the leader key."""
+
+        async def run() -> None:
+            for _ in range(count):
+                for standby in standbys or (self.b, self.c):
+                    await standby.agent.poll(self.hosts, {"b": self.b.status, "c": self.c.status}, standby)
+
+        asyncio.run(run())
+        leader = self.etcd.revisions[-1].get(LEADER)
+        assert leader is None or leader.lease == LEASES[leader.value.decode()]
+        return leader and leader.value.decode()
+
+    def list_votes(self) -> list[str]:
+        return [key[-1] for key in self.etcd.revisions[-1] if "/votes/" in key]
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Cluster:
+    return Cluster(tmp_path)
+
+
+@pytest.mark.parametrize("is_lock_held", [True, False])
+def test_the_standby_that_is_furthest_ahead_takes_over(cluster: Cluster, *, is_lock_held: bool) -> None:
+    if not is_lock_held:
+        cluster.etcd.remove(LEADER)
+    assert cluster.poll() == "b"
+    assert msgspec.json.decode(cluster.etcd.revisions[-1][SYNC].value) == {"leader": "b", "sync_standby": None}
+    assert not any([cluster.b.agent.is_fenced, cluster.c.agent.is_fenced, cluster.list_votes()])
+    assert not any(cluster.b.wal_directory.iterdir())
+
+
+def test_a_later_timeline_counts_more_than_a_later_position(cluster: Cluster) -> None:
+    cluster.b.fields = {"timeline": 1}
+    assert cluster.poll() == "c"
+
+
+def test_standbys_first_get_time_to_reconnect(cluster: Cluster) -> None:
+    assert cluster.poll(POLLS_BEFORE_FENCING) == "a"
+    assert not cluster.b.agent.is_fenced
+
+
+def test_a_named_standby_takes_over_by_itself_once_the_leader_key_has_expired(cluster: Cluster) -> None:
+    """Patroni's failsafe mode would keep the primary."""
+    cluster.write_sync_key("c")
+    assert cluster.poll() == "a"
+    cluster.etcd.remove(LEADER)
+    assert cluster.poll(standbys=[cluster.c]) == "c"
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        pytest.param({"replication_state": "streaming"}, id="streams"),
+        pytest.param({"state": "starting"}, id="is starting"),
+        pytest.param({"role": "primary"}, id="is a primary"),
+        pytest.param({"timeline": None}, id="has an unknown timeline"),
+        pytest.param({"tags": {}}, id="has not loaded the fence"),
+        pytest.param({"patroni": {"version": "3.0.2"}}, id="ignores the fence"),
+    ],
+)
+def test_nobody_takes_over_while_another_standby(cluster: Cluster, fields: dict[str, Any]) -> None:
+    cluster.c.fields = fields
+    assert cluster.poll() == "a"
+
+
+def test_nobody_takes_over_while_another_standby_can_still_advance(cluster: Cluster) -> None:
+    cluster.c.position = None
+    assert cluster.poll() == "a"
+
+
+@pytest.mark.parametrize("hosts", ["", "ab", "abcd"], ids=["unknown hosts", "two hosts", "a silent host"])
+def test_nobody_takes_over_without_every_standby(cluster: Cluster, hosts: str) -> None:
+    cluster.hosts = list(hosts)
+    assert cluster.poll() == "a"
+
+
+@pytest.mark.parametrize("settings", [{"synchronous_mode_strict": False}, {"synchronous_mode": False}, {"pause": True}])
+def test_nobody_takes_over_if_commits_need_no_standby_or_failover_is_paused(cluster: Cluster, settings: dict) -> None:
+    cluster.etcd.write(CONFIG, STRICT | settings)
+    assert cluster.poll() == "a"
+
+
+@pytest.mark.parametrize("key", [LEADER, SYNC, CONFIG, "/keystead/takeover/votes/c"])
+def test_a_takeover_fails_if_a_record_changes_at_the_last_moment(cluster: Cluster, key: str) -> None:
+    assert cluster.poll(POLLS_BEFORE_FENCING + 1) == "a"
+    assert cluster.list_votes() == ["b", "c"]
+    cluster.etcd.before_transaction = lambda: cluster.etcd.remove(key)
+    assert cluster.poll(1, [cluster.b]) != "b"
+
+
+def test_a_vote_counts_only_for_the_sync_key_that_it_saw(cluster: Cluster) -> None:
+    cluster.poll(standbys=[cluster.c])
+    cluster.write_sync_key(None)
+    assert cluster.poll(standbys=[cluster.b]) == "a"
+
+
+def test_a_standby_streams_again_if_another_one_never_votes(cluster: Cluster) -> None:
+    cluster.poll(POLLS_BEFORE_FENCING + MAX_FENCED_POLLS, [cluster.b])
+    assert cluster.b.agent.is_fenced
+    cluster.poll(1, [cluster.b])
+    assert not any([cluster.b.agent.is_fenced, cluster.list_votes()])
+
+
+def test_a_restarted_agent_keeps_the_fence_until_its_vote_is_withdrawn(cluster: Cluster) -> None:
+    cluster.poll(standbys=[cluster.c])
+    cluster.c.start_agent(is_fenced=True)
+    cluster.etcd.can_delete = False
+    with pytest.raises(PeerUnavailable):
+        cluster.poll(1, [cluster.c])
+    assert cluster.c.agent.is_fenced
+    cluster.etcd.can_delete = True
+    cluster.poll(1, [cluster.c])
+    assert not any([cluster.c.agent.is_fenced, cluster.list_votes()])
+
+
+def test_the_successor_skips_a_timeline_that_no_standby_has_seen(cluster: Cluster) -> None:
+    cluster.write_sync_key(None, role="replica")  # as just before a promotion
+    assert cluster.poll() == "b"
+    assert [path.name for path in cluster.b.wal_directory.iterdir()] == ["00000003.history"]
+    assert cluster.etcd.revisions[-1]["/keystead/takeover/timeline"].value == b"4"
+
+    # With the placeholder, a server that was not promoted after all could not restart.
+    cluster.write_sync_key("c")
+    cluster.poll(1)
+    assert not any(cluster.b.wal_directory.iterdir())
+
+
+def test_placeholders_stay_once_a_real_timeline_follows(tmp_path: Path) -> None:
+    (tmp_path / "00000002.history").write_text("real")
+    skipped_timelines.skip_timelines(tmp_path, 2, 11)
+    (tmp_path / "00000004.history").write_text("real")
+    skipped_timelines.remove_unused_placeholders(tmp_path)
+    assert {path.stem[-1]: path.read_text() == "real" for path in tmp_path.iterdir()} == {"2": 1, "3": 0, "4": 1}
+
+
+@pytest.mark.parametrize(
+    ("reserved", "former", "was_promoted", "last_used"),
+    [
+        (0, 2, True, 2),
+        (0, 1, False, 2),
+        (0, 2, False, 3),
+        (5, 2, False, 5),
+        (5, None, False, 5 + UNKNOWN_TIMELINE_MARGIN),
+    ],
+)
+def test_no_timeline_is_begun_twice(reserved: int, former: int | None, last_used: int, *, was_promoted: bool) -> None:
+    assert find_last_used_timeline(2, reserved, former, was_promoted=was_promoted) == last_used
