@@ -14,7 +14,7 @@ from tests.hosts.site import Site
 
 @pytest.fixture(scope="session")
 def image() -> Iterator[Disk]:
-    """Return a disk with this version of the program."""
+    """Return a disk image with this version of the program installed."""
     with TemporaryDirectory(prefix="keystead-image-") as folder:
         yield images.of_this_version(Path(folder) / "disk")
 

@@ -1,7 +1,7 @@
-"""Disks with a bare release of Debian, prepared for the hosts' own database as the pages say.
+"""Disk images with a minimal Debian release, prepared for the built-in PostgreSQL cluster as the docs describe.
 
-Unlike the disks of ``images``, they have no program of this machine, so a package that a page forgets is missing.
-Only the installation uses this machine's network, for apt and pip.
+Unlike the disks of ``images``, they contain no program of the test machine, so a package that the docs omit is missing.
+Only the installation uses the test machine's network, for apt and pip.
 """
 
 import fcntl
@@ -33,7 +33,7 @@ systemctl disable haproxy
 
 
 def build_image(folder: Path, release: int, revision: str | None = None) -> Disk:
-    """Return a disk in a new folder, with the program of a Git revision, or else of this checkout."""
+    """Return a disk in a new directory, with the program of a Git revision, or else of this checkout."""
     codename = CODENAMES[release]
     _CACHE.mkdir(parents=True, exist_ok=True)
     with (_CACHE / f"{codename}.lock").open("w") as lock, TemporaryDirectory(prefix="keystead-source-") as temporary:

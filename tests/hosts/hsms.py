@@ -1,4 +1,4 @@
-"""SoftHSM on a machine, as the pages for HSMs and for custom key stores have it."""
+"""Sets up SoftHSM on a machine, following the guides for HSMs and for custom key stores."""
 
 from typing import Any
 
@@ -15,7 +15,7 @@ _ANCHOR = "the anchor"
 
 
 def prepare_hsm(site: Site, host: Machine, *labels: str) -> None:
-    """Install what HSMs need, make tokens, and write their PIN to the file ``pin``."""
+    """Install the HSM dependencies, initialize tokens, and write their PIN to the file ``pin``."""
     site.type(host, f"cd {images.CHECKOUT} && {pages.quoted(HSMS, 'Prepare', 'deploy/')}")
     host.write("/etc/softhsm/softhsm2.conf", f"directories.tokendir = {TOKENS}\nlog.level = ERROR\n")
     host.write("pin", PASSWORD, 0o600)
@@ -25,21 +25,21 @@ def prepare_hsm(site: Site, host: Machine, *labels: str) -> None:
 
 
 def give_tokens_to(host: Machine, unit: str) -> None:
-    """SoftHSM writes files, which other HSMs do not."""
+    """Let a unit write the token directory. Unlike real HSMs, SoftHSM writes files."""
     host.run(f"chown -R {unit.removesuffix('@')} {TOKENS}")
     host.write(f"/etc/systemd/system/{unit}.service.d/tokens.conf", f"[Service]\nReadWritePaths={TOKENS}\n")
     host.run("systemctl daemon-reload")
 
 
 def describe_key_stores(host: Machine) -> None:
-    """Write the files for the page's cluster of HSMs."""
+    """Write the configuration and the trust anchor of the guide's HSM cluster."""
     backing = pages.listings(KEY_STORES, "Configure HSMs and proxies", "toml")[0]
     host.write("key-stores.toml", backing[backing.index("[clusters") :])
     host.write("customerCA.crt", _ANCHOR)
 
 
 def connected_key_store(kms: Any) -> str:
-    """Return the id of a new key store in that cluster."""
+    """Create and connect a custom key store in the guide's HSM cluster, and return its ID."""
     cluster = {"CloudHsmClusterId": "cluster-a2b3c4d5e6f", "TrustAnchorCertificate": _ANCHOR}
     made = patiently(
         lambda: kms.create_custom_key_store(CustomKeyStoreName="hsm", KeyStorePassword=PASSWORD, **cluster)

@@ -1,6 +1,6 @@
-"""Disks on which the program is installed, from which machines begin.
+"""Disk images with the program installed, from which test machines boot.
 
-Machines reach no package index. So the packages of the locks are downloaded here, and pip finds them on the disk.
+Machines reach no package index. So the locked packages are downloaded here, and pip finds them on the disk.
 """
 
 import fcntl
@@ -15,10 +15,10 @@ from tests.hosts.machines import ControlGroup, Disk
 from tests.postgresql import programs
 
 CHECKOUT = "/srv/keystead"
-"""Where machines have the files of this version."""
+"""The path of this version's source files on each machine."""
 NEWER_POSTGRESQL = "/opt/postgresql"
 _KEPT = REPOSITORY / "build" / "hosts"
-"""Has the packages and the last disk, because to install them takes a minute."""
+"""Caches the packages and the last disk, because installing them takes a minute."""
 _INSTALLED = ("LICENSE", "NOTICE", "README.md", "pyproject.toml", ".ci", "deploy", "requirements", "src")
 _LOCKS = ("run", "build", "hsm", "s3", "storage", "patroni")
 _PIP = "[global]\nno-index = true\nfind-links = /opt/packages\n"
@@ -39,11 +39,11 @@ mv /etc/systemd/system/keystead.tmpfiles.conf /usr/lib/tmpfiles.d/keystead.conf
 systemd-sysusers
 chmod 0700 /root  # as on Debian
 """
-"""It has the same locks as this version."""
+"""The last release has the same lock files as this version."""
 
 
 def of_this_version(folder: Path) -> Disk:
-    """Return a disk in a new folder, after ``deploy/systemd/install`` of this checkout."""
+    """Return a disk in a new directory, after ``deploy/systemd/install`` of this checkout."""
     _KEPT.mkdir(parents=True, exist_ok=True)
     with (_KEPT / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -60,7 +60,7 @@ def of_this_version(folder: Path) -> Disk:
 
 
 def of_the_release(folder: Path, base: Disk) -> Disk:
-    """Return a disk with the last release in place of this version, installed where its own pages put it."""
+    """Return a disk with the last release in place of this version, installed as its own docs describe."""
     disk = Disk(folder, base)
     for name in ("program", "units"):
         shutil.copy(max((REPOSITORY / "tests" / "releases").glob(f"*/{name}.tar.xz")), disk.files)
@@ -69,7 +69,7 @@ def of_the_release(folder: Path, base: Disk) -> Disk:
 
 
 def newer_postgresql() -> Path:
-    """Return a folder with a PostgreSQL for ``NEWER_POSTGRESQL``. Debian has one version, so it is conda-forge's."""
+    """Return a directory with a newer PostgreSQL for ``NEWER_POSTGRESQL``, from conda-forge: Debian has one version."""
     folder = _KEPT / "postgresql"
     if not (folder / "bin" / "pg_upgrade").exists():
         assert shutil.which("micromamba"), "this test needs micromamba, for a second version of PostgreSQL"
@@ -82,7 +82,7 @@ def newer_postgresql() -> Path:
 
 
 def copy_checkout(target: Path) -> str:
-    """Replace a folder by what an installation needs of this checkout, and return a digest of that."""
+    """Replace a directory with the files of this checkout that an installation needs, and return their digest."""
     shutil.rmtree(target, ignore_errors=True)
     target.mkdir(parents=True)
     subprocess.run(["cp", "--archive", *_INSTALLED, target], cwd=REPOSITORY, check=True)
@@ -93,7 +93,7 @@ def copy_checkout(target: Path) -> str:
 
 
 def offer_packages(disk: Disk, checkout: Path) -> None:
-    """Put the packages that a checkout needs where the pip of a disk finds them."""
+    """Download the packages that a checkout needs to where a disk's pip finds them."""
     (disk.files / "etc").mkdir(exist_ok=True)
     (disk.files / "etc" / "pip.conf").write_text(_PIP)
     locks = [f"--requirement={checkout}/requirements/{name}.lock" for name in _LOCKS]

@@ -1,4 +1,4 @@
-"""Founds a domain on several hosts with the commands of ``join-hosts.md``."""
+"""Creates a domain on several hosts with the commands of ``join-hosts.md``."""
 
 import re
 
@@ -24,7 +24,7 @@ def three_hosts(site: Site) -> list[Machine]:
 
 
 def found(site: Site, host: Machine) -> None:
-    """Found the domain."""
+    """Create the domain on its first host."""
     site.type(host, pages.commands(PAGE, "Add a host")[0])
     site.serve_from(host)
 
@@ -35,7 +35,7 @@ def invite(site: Site, host: Machine) -> str:
 
 
 def join(site: Site, host: Machine, inviting: Machine, fingerprint: str) -> None:
-    """Have a machine apply with the invitation of a host, and a quorum approve it there."""
+    """Apply with a host's invitation, and approve the application there with a quorum."""
     applying, *approving = pages.commands(PAGE, "Add a host")[2:]
     inviting.copy("invitation.json", host)
     site.type(host, pages.filled(applying, {"SHA256:...": fingerprint, "host-b": host.name}))
@@ -51,7 +51,7 @@ def fingerprint_in(printed: str) -> str:
 
 
 def approve(site: Site, host: Machine, request: str, signers: tuple[str, ...] = ("ada", "cy")) -> str:
-    """Type a ``keystead domain request`` as it is written, and have a quorum sign and install it."""
+    """Run a ``keystead domain request`` command, then sign and install the request with a quorum."""
     file = re.findall(r"written: (\S+);", site.type(host, request))[0]
     for signer in signers:
         site.type(host, f"keystead operator sign {file} --key {signer} --output {file}.{signer}")
@@ -59,14 +59,14 @@ def approve(site: Site, host: Machine, request: str, signers: tuple[str, ...] = 
 
 
 def printed_command(printed: str, beginning: str) -> str:
-    """Return the command in the output of another one that has some first words."""
+    """Return the command with a given beginning that another command's output suggests."""
     found = re.search(rf"(?:runuser .* -- )?{beginning}[^;,\n]*", printed)
     assert found, printed
     return found[0]
 
 
 def status_with(host: Machine, words: str) -> str:
-    """Return the output of ``keystead status``, once it has some words."""
+    """Wait until the output of ``keystead status`` contains ``words``, and return it."""
     return patiently(lambda: _having(host.attempt("keystead status").stdout, words))
 
 

@@ -1,4 +1,4 @@
-"""Clients that work while something happens to the hosts, and tell afterwards what they have seen."""
+"""Clients that send requests while a test disturbs the hosts, and report what they observed."""
 
 import threading
 import time
@@ -16,13 +16,13 @@ from tests.simulators.invariants import judge
 
 _WORKERS = 2
 _FROM_STANDBY = 60.0
-"""Seconds for which keys are used without a primary."""
+"""How long keys stay usable without a primary."""
 _PACE = 4 * PAUSE
-"""Seconds between two requests of a client. Some 25 processes share the cores of this machine."""
+"""Slow, because about 25 processes share the cores of the test machine."""
 
 
 class KeyUser:
-    """Encrypts and decrypts in turn at the load balancer, and does not try a request again."""
+    """Alternates Encrypt and Decrypt through the load balancer, without retries."""
 
     def __init__(self, site: Site) -> None:
         key = patiently(site.client().create_key)["KeyMetadata"]["KeyId"]
@@ -33,7 +33,7 @@ class KeyUser:
             (self._client.decrypt, {"CiphertextBlob": sealed}),
         )
         self.calls: list[tuple[float, float, str]] = []
-        """When each began and ended, and its answer."""
+        """The start time, end time and outcome of each request."""
 
     def run(self, stop: threading.Event) -> None:
         """Send requests until stopped."""
@@ -44,12 +44,12 @@ class KeyUser:
             self.calls.append((begun, time.monotonic(), told))
 
     def is_steady(self, since: float) -> bool:
-        """Whether all requests have succeeded for a while after a moment."""
+        """Return whether all requests have succeeded for a while after the monotonic time ``since``."""
         failed = max((ended for _, ended, told in self.calls if told != "served"), default=0.0)
         return bool(self.calls) and self.calls[-1][0] > max(since, failed) + STEADY
 
     def longest_failure(self, since: float) -> float:
-        """Return the most seconds from the beginning of a request that failed to the end of the last one in its row."""
+        """Return the duration in seconds of the longest run of failed requests."""
         longest, first = 0.0, None
         for begun, ended, told in self.calls:
             if told == "served":
@@ -73,7 +73,7 @@ class Load:
 
     @contextmanager
     def watching(self, event: str) -> Iterator[None]:
-        """Print what clients saw within the block, and until they have no errors any more; ``-s`` shows it."""
+        """Print the errors that clients see within the block and until they are steady again; ``-s`` shows it."""
         since = time.monotonic()
         yield
         self.wait_until_steady()
@@ -89,9 +89,9 @@ class Load:
 
 @contextmanager
 def loaded(site: Site, lagging: Collection[str] = ()) -> Iterator[Load]:
-    """Use and change keys within the block. Then require that no answer was wrong, and nothing acknowledged is lost.
+    """Use and change keys within the block. Then require that no response was wrong, and no change is lost.
 
-    ``lagging`` are hosts that will be cut off with a standby of the database, and may miss changes for a while.
+    ``lagging`` names hosts that will be cut off together with a standby, and may miss changes for a while.
     """
     with fresh_seed() as seed:
         history, load, closer, stop = History(), Load(site), KeyCloser(site), threading.Event()

@@ -1,9 +1,8 @@
-"""Machines that boot a systemd of their own, each with its own disk and network, in containers of systemd-nspawn.
+"""Test machines: systemd-nspawn containers that boot systemd, each with its own disk and network.
 
-Unless its disk has a system of its own, a machine has this machine's ``/usr`` under its own changes, and so every
-program that is installed here. It has nothing else of this machine, and starts no service unless a test enables it. Its
-mounts are in a namespace of its own and its processes end with the test, so any number of tests can have machines at
-once.
+Unless its disk has its own root file system, a machine sees the test machine's ``/usr`` under an overlay, and so every
+program that is installed here. It shares nothing else, and starts no service unless a test enables it. Its mounts are
+in a private namespace and its processes end with the test, so any number of tests can run machines at once.
 """
 
 import errno
@@ -36,16 +35,16 @@ _EXT4_IOC_SHUTDOWN = 0x8004587D
 _EXT4_GOING_FLAGS_NOLOGFLUSH = 2
 _EXT4_BLOCK_BYTES = 4096
 _PARENT = ThreadPoolExecutor(1)
-"""Starts all machines. They are killed when the thread that started them ends, which this one does last."""
+"""Starts all machines. A machine is killed when the thread that started it ends, and this thread ends last."""
 
 
 class Disk:
-    """The files of a machine: a folder with what differs from another disk, which must not change any more."""
+    """A machine's files: an overlay directory on top of a base disk, which must not change anymore."""
 
     def __init__(self, folder: Path, base: "Disk | None" = None, system: Path | None = None) -> None:
-        """Use a folder, which may have the files of an earlier use.
+        """Use a directory, which may contain files from an earlier use.
 
-        Without a base, it begins with the root file system in ``system``, or else with a bare system.
+        Without a base, the disk starts from the root file system in ``system``, or else from a minimal one.
         """
         self.folder, self._base = folder, base
         self.system: Path | None = system if base is None else base.system
@@ -165,10 +164,10 @@ def _make_bare_system(root: Path) -> None:
 
 
 class ControlGroup:
-    """The control group of a machine. In a common one, the units of all machines would be each other's."""
+    """A machine's own cgroup. In a shared one, each systemd would see the units of all machines."""
 
     def __init__(self) -> None:
-        """Make it below that of this process, in each hierarchy in which systemd keeps track of processes."""
+        """Create the cgroup below this process's, in each hierarchy that systemd uses to track processes."""
         own = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
         name, self._folders = f"keystead-test-{uuid4().hex}", []
         for mount in psutil.disk_partitions(all=True):
@@ -184,28 +183,28 @@ class ControlGroup:
         return ["sh", "-c", f'{entering}exec "$@"', "sh", *command]
 
     def remove(self) -> None:
-        """Remove it, once its processes have ended."""
+        """Remove the cgroup. Its processes must have exited."""
         for folder in self._folders:
             for inner, _, _ in os.walk(folder, topdown=False):
                 Path(inner).rmdir()
 
 
 class Machine:
-    """A computer, on which the test is root."""
+    """A test machine, on which the test is root."""
 
     def __init__(self, name: str, address: str, disk: Disk, network: Namespace) -> None:
-        """It is off until ``boot``."""
+        """The machine is off until ``boot``."""
         self.name, self.address, self.network, self._disk = name, address, network, disk
         self._running: tuple[subprocess.Popen[bytes], ControlGroup] | None = None
         self._systemd = 0
 
     @property
     def is_on(self) -> bool:
-        """Whether it has power."""
+        """Whether the machine is running."""
         return self._running is not None
 
     def boot(self) -> None:
-        """Return when its systemd has started what is enabled."""
+        """Start the machine, and wait until systemd has started the enabled units."""
         group, console = ControlGroup(), self._disk.folder / "console"
         command = self._disk.container(
             "--boot",
@@ -264,12 +263,12 @@ class Machine:
         return psutil.Process(self._systemd).children(recursive=True)
 
     def attempt(self, command: str, typed: bytes = b"") -> subprocess.CompletedProcess[str]:
-        """Run a line of bash as root in ``/root``; ``stdout`` of the result has all that a terminal would show."""
+        """Run a bash script as root in ``/root``. The result's ``stdout`` also contains the standard error."""
         ended = self._enter(f"exec 2>&1\n{command}", typed)
         return subprocess.CompletedProcess(command, ended.returncode, (ended.stdout + ended.stderr).decode())
 
     def run(self, command: str, typed: bytes = b"") -> str:
-        """Return what a command printed, which must succeed."""
+        """Run a bash script, require that it succeeds, and return its output."""
         ended = self.attempt(command, typed)
         assert ended.returncode == 0, f"{self.name}# {command}\n{ended.stdout}"
         return ended.stdout.strip()
@@ -281,17 +280,17 @@ class Machine:
         return ended.stdout
 
     def read_all(self, *paths: str) -> bytes:
-        """Return an archive of files and folders, for ``tar --extract``."""
+        """Return a tar archive of files and directories."""
         self.run(f"tar --create --file /run/archive {shlex.join(paths)}")
         return self.read("/run/archive")
 
     def write(self, path: str, content: str | bytes, mode: int = 0o644, owner: str = "root") -> None:
-        """Make or replace a file, and the folders that it needs."""
+        """Create or replace a file, with its parent directories."""
         typed = content.encode() if isinstance(content, str) else content
         self.run(f"install -D -m {mode:o} -o {owner} <(cat) {shlex.quote(path)}", typed)
 
     def edit(self, path: str, changes: dict[str, str]) -> None:
-        """Replace texts in a file, which must have them."""
+        """Replace strings in a file, which must contain them."""
         self.run(f"cat > {shlex.quote(path)}", filled(self.read(path).decode(), changes).encode())
 
     def prepend(self, path: str, lines: str) -> None:
@@ -303,14 +302,14 @@ class Machine:
         to.write(Path(path).name, self.read(path), 0o600)
 
     def unpack(self, *packages: str) -> None:
-        """Add what Debian packages of this machine have outside of ``/usr``. Their users exist already."""
+        """Copy the files outside ``/usr`` of the test machine's Debian packages. Their users exist already."""
         listed = subprocess.check_output(["dpkg-query", "--listfiles", *packages], text=True).splitlines()
         files = "\n".join(one for one in listed if one.startswith(("/etc/", "/var/")) and "/init.d" not in one)
         packing = ["tar", "--create", "--no-recursion", "--absolute-names", "--files-from=-"]
         self.run("tar --extract --absolute-names", subprocess.check_output(packing, input=files.encode()))
 
     def make_home(self, user: str) -> None:
-        """Make the folder of a package's user, as its installation does."""
+        """Create the home directory of a package's user, as the package's installation does."""
         self.run(f"install -d -o {user} -g {user} {pwd.getpwnam(user).pw_dir}")
 
     def _enter(self, script: str, typed: bytes) -> subprocess.CompletedProcess[bytes]:

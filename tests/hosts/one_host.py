@@ -1,4 +1,4 @@
-"""Founds a domain on one host with the command of ``systemd.md``, and gives it a module."""
+"""Creates a domain on one host with the command of ``systemd.md``, and adds a module to it."""
 
 from tests.acceptance.production_hosts import patiently
 from tests.hosts import pages
@@ -7,12 +7,12 @@ from tests.hosts.machines import Machine
 from tests.hosts.site import Site
 
 SERVING = " --host 0.0.0.0 --tls-name keys.example"
-"""Without these options, a host serves only clients on itself."""
+"""Without these options, a host serves only local clients."""
 OPERATOR = ("operator_key",)
 
 
 def founded(site: Site, options: str = "") -> Machine:
-    """Return a host after the first command of its page, with further options."""
+    """Return a host after the first command of ``systemd.md``, run with additional options."""
     host = site.machine("host-a")
     site.type(host, pages.commands("systemd.md", "systemd")[0] + SERVING + options)
     site.serve_from(host)
@@ -20,12 +20,12 @@ def founded(site: Site, options: str = "") -> Machine:
 
 
 def domain_of(host: Machine) -> str:
-    """Return the id of its domain."""
+    """Return the ID of a host's domain."""
     return host.run("cat /var/lib/keystead/module-1/pin")
 
 
 def add_module(site: Site, host: Machine, settings: str = "", starting: str = "") -> None:
-    """Admit a third module, which has further lines in its configuration and starts with another command, if given."""
+    """Add a third module, optionally with additional configuration lines and another start command."""
     adding = pages.commands("add-and-remove-modules.md", "With systemd or another service manager")
     *preparing, identifying, request = [one for one in adding if "link" not in one]
     start = next(place for place, one in enumerate(preparing) if one.startswith("systemctl"))

@@ -1,4 +1,4 @@
-"""Founds a domain whose hosts run the database, with the commands of ``database-failover.md``."""
+"""Creates a domain with the built-in PostgreSQL cluster, using the commands of ``database-failover.md``."""
 
 import json
 
@@ -27,7 +27,7 @@ def three_hosts(site: Site, image: Disk | None = None) -> list[Machine]:
 
 
 def machine(site: Site, name: str, image: Disk | None = None) -> Machine:
-    """Return a new machine. It has the packages of this one, and reaches no index of them."""
+    """Return a new machine. It has the test machine's packages, so only the masking command is run."""
     new = site.machine(name, image)
     masking = pages.commands(PAGE, "Set it up")[0].partition(" && ")[0]
     site.type(new, masking)
@@ -35,7 +35,7 @@ def machine(site: Site, name: str, image: Disk | None = None) -> Machine:
 
 
 def join(site: Site, host: Machine, inviting: Machine, fingerprint: str) -> None:
-    """Have a machine apply with the invitation of a host, and a quorum approve it there."""
+    """Apply with a host's invitation, and approve the application there with a quorum."""
     inviting.copy("invitation.json", host)
     applying = pages.commands(PAGE, "Set it up")[-1]
     site.type(host, pages.filled(applying, {"SHA256:...": fingerprint, "host-b": host.name}))
@@ -46,13 +46,13 @@ def join(site: Site, host: Machine, inviting: Machine, fingerprint: str) -> None
 
 
 def standings(host: Machine) -> dict[str, str]:
-    """Return what the server of each host is, as the status of one tells it."""
+    """Return the standing of each database server, as ``keystead status`` on one host reports it."""
     status = json.loads(host.attempt("keystead status --json").stdout)
     return {one["host"]: one["standing"] for one in status["database_servers"]}
 
 
 def wait_until_complete(site: Site) -> dict[str, Machine]:
-    """Return the hosts by what their servers are, once each host has one that works."""
+    """Wait until every host has a working database server, and return the hosts by standing."""
     found: dict[str, str] = {}
     wanted = sorted(["primary", "synchronous", "standby"][: len(site.hosts)])
 
@@ -72,7 +72,7 @@ def query(host: Machine, statement: str) -> str:
 
 
 def wait_for_service_users(site: Site) -> None:
-    """Return when the roles of all hosts are logged in as their own users."""
+    """Wait until the services of all hosts are logged in as their own database users."""
     for host in site.hosts.values():
         wait_until(lambda host=host: not host.attempt(f"test -e {PUBLIC}/users-active").returncode)
     sessions = (

@@ -1,4 +1,4 @@
-"""The commands that a page of the documentation has operators type."""
+"""Extracts from the documentation the commands that operators are told to type."""
 
 import re
 import textwrap
@@ -12,14 +12,14 @@ _CONTINUED = re.compile(r" *\\\n *")
 
 
 def section(page: str, heading: str) -> str:
-    """Return the text from a heading of a page to the next one. A page without a folder is a how-to guide."""
+    """Return a page's text from a heading to the next one. A page without a directory is a how-to guide."""
     text = (REPOSITORY / (page if "/" in page else f"docs/how-to/{page}")).read_text()
     _, *parts = _HEADING.split(text)
     return dict(zip(parts[::2], parts[1::2], strict=True))[heading]
 
 
 BACKUP = re.findall("as root: `(.*?)`", section("back-up-and-restore.md", "Back up"))[0]
-"""The command for a host under systemd."""
+"""The backup command for a host under systemd."""
 
 
 def blocks(page: str, heading: str) -> list[str]:
@@ -33,19 +33,19 @@ def commands(page: str, heading: str) -> list[str]:
 
 
 def listings(page: str, heading: str, language: str) -> list[str]:
-    """Return the fenced blocks of a section that are in a language."""
+    """Return the fenced code blocks of a section that have a given language."""
     return [text for named, text in _FENCED.findall(section(page, heading)) if named == language]
 
 
 def quoted(page: str, heading: str, beginning: str) -> str:
-    """Return the first code in the sentences of a section that has some first words."""
+    """Return the first inline code of a section that has a given beginning."""
     found = re.search(rf"`({re.escape(beginning)}[^`]*)`", section(page, heading))
     assert found, f"{page} no longer has {beginning!r}"
     return " ".join(found[1].split())
 
 
 def filled(command: str, values: dict[str, str]) -> str:
-    """Return a command with a reader's values in place of those of the page, which it must have."""
+    """Replace a page's example values in a command, which must contain all of them."""
     for written, value in values.items():
         assert written in command, f"the page no longer has {written!r} in: {command}"
         command = command.replace(written, value)

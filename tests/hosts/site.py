@@ -1,4 +1,4 @@
-"""What an operator has before Keystead: machines with names in a network, a database, a load balancer and clients."""
+"""The infrastructure that an operator has before Keystead: named machines, a database, a load balancer and clients."""
 
 import re
 import socket
@@ -32,7 +32,7 @@ PASSWORD = "of the database"
 AUTHORITY = "/etc/ssl/database.pem"
 """Where each machine has the root certificate of the database."""
 DATABASE = "postgresql://keystead@db.example/keystead"
-"""As the pages have it."""
+"""The URL as the documentation writes it."""
 _KEY = "/etc/ssl/database.key"
 _SERVING = f"listen_addresses = '*'\nssl = on\nssl_cert_file = '{AUTHORITY}'\nssl_key_file = '{_KEY}'\n"
 _LOG = "journalctl --no-hostname --output=short-precise | grep -vE ' (systemd|dbus|runuser)' | tail -n 40"
@@ -40,10 +40,10 @@ _FOUNDING = re.compile(r"\bkeystead (init|join) .*")
 
 
 class Site:
-    """Machines in a network that leads nowhere else. The thread that makes the site is a client in it."""
+    """Machines in an isolated network. The thread that creates the site is a client in that network."""
 
     def __init__(self, folder: Path, image: Disk, stack: ExitStack, disk_bytes: int | None = None) -> None:
-        """Its machines begin with the files of ``image``, and end with the stack.
+        """Machines start from ``image``, and are powered off when ``stack`` closes.
 
         With ``disk_bytes``, each has an ``Ext4Disk`` of that size.
         """
@@ -69,7 +69,7 @@ class Site:
         return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (address, port))]
 
     def machine(self, name: str, image: Disk | None = None) -> Machine:
-        """Return a new machine that has booted. One that had the name before is lost for good."""
+        """Boot and return a new machine. An existing machine with that name is destroyed."""
         if name in self.machines:
             self.machines[name].lose_power()
             self.network.remove(name)
@@ -85,7 +85,7 @@ class Site:
         return machine
 
     def move(self, machine: Machine, *, publishes: bool = True) -> None:
-        """Give a running machine another address, to which its name leads if that is published."""
+        """Give a running machine a new IP address, and update its name unless ``publishes`` is False."""
         machine.network.run("ip", "address", "flush", "dev", "eth0")
         machine.address = f"10.77.0.{next(self._numbers)}"
         machine.network.run("ip", "address", "add", f"{machine.address}/24", "dev", "eth0")
@@ -101,14 +101,14 @@ class Site:
             machine.lose_power()
 
     def publish_names(self) -> None:
-        """Tell the machines that are on the address of each machine, as the DNS does."""
+        """Write all machines' addresses to ``/etc/hosts`` of the running machines, in place of DNS."""
         lines = "".join(f"{one.address} {name}.{DOMAIN} {name}\n" for name, one in self.machines.items())
         for machine in self.machines.values():
             if machine.is_on:
                 machine.run("cat > /etc/hosts", f"127.0.0.1 localhost\n{lines}".encode())
 
     def type(self, machine: Machine, command: str) -> str:
-        """Type a command of a page, with what the pages say that this site needs in addition; return its output."""
+        """Run a documented command, adjusted for this site as the docs describe, and return its output."""
         command = command.replace(DATABASE, f"'{self.url()}'")
         if not can_lock_memory():
             command = _FOUNDING.sub(r"\g<0> --no-strict", command)
@@ -152,7 +152,7 @@ class Site:
         return self.machines["db"].run(psql, statements.encode())
 
     def balance(self) -> None:
-        """Have HAProxy on the machine ``keys`` lead to the hosts, with the configuration that users have."""
+        """Run HAProxy on the machine ``keys`` in front of the hosts, with the shipped configuration."""
         if BALANCER not in self.machines:
             self.machine(BALANCER).unpack("haproxy")
         lines = []
@@ -165,14 +165,14 @@ class Site:
         self.machines[BALANCER].run("systemctl enable haproxy && systemctl reload-or-restart haproxy")
 
     def serve_from(self, host: Machine) -> None:
-        """Let clients trust the certificate that a host has made, and return when its front end serves them."""
+        """Make clients trust a host's TLS certificate, and wait until its front end serves them."""
         self.hosts[host.name] = host
         with self._trusted.open("ab") as trusted:
             trusted.write(host.read("/etc/keystead/tls.pem"))
         self.wait_until_served(host.name)
 
     def wait_until_served(self, *names: str) -> None:
-        """Return when the front ends of some hosts, or of all, have answered a request."""
+        """Wait until the front ends of the named hosts, or of all hosts, have served a request."""
         for name in names or self.hosts:
             client = self.client(name, retries=ONCE, connect_timeout=1, read_timeout=5)
             wait_until(lambda client=client: answer(client.generate_random, NumberOfBytes=1) == "served")
@@ -189,7 +189,7 @@ class Site:
 
 
 class Ciphertext:
-    """What a client has encrypted, and must be able to decrypt whatever operators do afterwards."""
+    """Data that a client has encrypted, and must be able to decrypt whatever operators do afterwards."""
 
     def __init__(self, site: Site, **of_key: str) -> None:
         """Encrypt under a new key."""
@@ -199,7 +199,7 @@ class Ciphertext:
         self._blob = client.encrypt(KeyId=self.key, Plaintext=b"old")["CiphertextBlob"]
 
     def require_decrypted(self) -> None:
-        """Fail unless each host decrypts it, once it serves."""
+        """Wait until each host serves, and require that it decrypts the ciphertext."""
         self._site.wait_until_served()
         for name in self._site.hosts:
             client = self._site.client(name)

@@ -1,4 +1,4 @@
-"""``keystead host password``: gives the database's new password to the roles of this host that use it."""
+"""``keystead host password``: installs the database's new password for the services of this host."""
 
 import asyncio
 import os
@@ -18,17 +18,17 @@ from keystead.persistence.new_user import require_usable
 
 
 def replace_password(root: Path, source: Path, *, as_json: bool) -> int:
-    """Replace the password wherever the former one is, once the database accepts it; raises OperatorError.
+    """Replace the old password in each service's directory, if the database accepts the new one.
 
-    Roles read it for each new connection, so none has to restart. One that has a database user of its own keeps its
-    password.
+    Services read the password for each new connection, so none has to restart. A service with its own database user
+    keeps its password. Raises OperatorError.
     """
     state = inside(root, production.STATE)
     installation = DataDirectory(state).installation()
     if installation is None:
         raise NotFoundError(f"there is no host in {root}", "make one with keystead init")
     if installation.repository is None or not (state / roles.COORDINATOR / production.PASSWORD).exists():
-        raise ForbiddenError("this host uses no password for a database", "see docs/how-to/postgresql.md")
+        raise ForbiddenError("this host does not use a database password", "see docs/how-to/postgresql.md")
     former = _password_of(state, roles.COORDINATOR)
     changed = [path.parent.name for path in sorted(state.glob(f"*/{production.PASSWORD}"))]
     changed = [role for role in changed if _password_of(state, role) == former]
@@ -40,8 +40,8 @@ def replace_password(root: Path, source: Path, *, as_json: bool) -> int:
             asyncio.run(require_usable(url, DomainId(bytes.fromhex(installation.domain))))
         except RepositoryUnavailable as error:
             raise OperatorError(f"nothing was changed: {error}", "check the database, and repeat the command") from None
-        # The coordinator's password tells a repetition which ones are still to be replaced, so it is the last.
-        for role in sorted(changed, key=lambda one: one == roles.COORDINATOR):
+        # The coordinator comes last: a repeated command compares with its password to find the files that are left.
+        for role in sorted(changed, key=lambda name: name == roles.COORDINATOR):
             disk.write(role, production_host.password_file(source))
             with open_folders.made(state / role) as target:
                 owner = os.fstat(target)
@@ -54,6 +54,6 @@ def replace_password(root: Path, source: Path, *, as_json: bool) -> int:
 
 
 def _password_of(state: Path, role: str) -> bytes:
-    """Return the password file of a role, which may be in somebody else's hands."""
+    """Return a service's password file. The service owns the directory, so symbolic links are not followed."""
     with open_folders.made(state / role) as folder:
         return read_regular(Path(production.PASSWORD), folder)

@@ -1,4 +1,4 @@
-"""What ``keystead status`` tells of the database that the hosts run themselves."""
+"""The part of ``keystead status`` about the built-in PostgreSQL cluster."""
 
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -16,7 +16,7 @@ from keystead.services.database.former_data import RETENTION_DAYS
 _PAGE: Final = "docs/how-to/database-failover.md"
 _UPGRADE_ADVICE: Final = "run deploy/systemd/install and keystead upgrade host on each host, the primary's last"
 _ENOUGH: Final = 3
-"""Hosts of which a majority is left when one is lost."""
+"""With this many hosts, a majority is left when one is lost."""
 _WORDS: Final = {
     "primary": "primary on {}",
     "synchronous": "synchronous standby on {}",
@@ -27,20 +27,20 @@ _WORDS: Final = {
 
 
 class ServerReport(msgspec.Struct, frozen=True):
-    """A server of the database in the JSON output."""
+    """A database server in the JSON output."""
 
     host: str
     standing: str
     """``primary``, ``synchronous``, ``standby``, ``behind`` or ``away``."""
     patroni: str | None = None
-    """The version. This and the following fields are None while they are unknown."""
+    """The version of Patroni. This and the following fields are None while they are unknown."""
     free_bytes: int | None = None
     former_copies: int | None = None
     """Number of data directories that were set aside."""
 
 
 def servers_in(agent: Report | None) -> list[ServerReport]:
-    """Return the servers that the database agent reports, by name."""
+    """Return the servers that the database agent reports, sorted by host name."""
     samples = () if agent is None else agent.samples
 
     def index_by_host(metric: metrics.Metric) -> dict[str, metrics.Sample]:
@@ -56,15 +56,18 @@ def servers_in(agent: Report | None) -> list[ServerReport]:
 
 
 def summary(servers: Sequence[ServerReport]) -> str:
-    """Return the servers in one line, the primary first."""
-    named = (
-        words.format(one.host) for standing, words in _WORDS.items() for one in servers if one.standing == standing
+    """Return the standings of all servers in one line, the primary first."""
+    descriptions = (
+        template.format(server.host)
+        for standing, template in _WORDS.items()
+        for server in servers
+        if server.standing == standing
     )
-    return ", ".join(named)
+    return ", ".join(descriptions)
 
 
 def problems(agent: Report | None) -> Iterator[Problem]:
-    """Return what is wrong with the database, by the report of this host's agent."""
+    """Yield the problems of the cluster, based on the report of this host's database agent."""
     if agent is None or agent.problem:
         yield Problem(
             f"this host's server of the database does not work: {agent.problem if agent else 'its agent is silent'}",
@@ -110,7 +113,7 @@ def _find_server_problems(server: ServerReport) -> Iterator[Problem]:
 
 
 def warnings(servers: Sequence[ServerReport]) -> list[str]:
-    """Return warnings of too few servers, and of data that was set aside and will be removed."""
+    """Return warnings about too few servers, and about data directories that were set aside."""
     found = []
     if 0 < len(servers) < _ENOUGH:
         found.append(f"the database stops when any host is lost, until there are three: add hosts ({_PAGE})")

@@ -28,7 +28,7 @@ _WORKING: Final = frozenset({"primary", "synchronous", "standby"})
 
 
 class Cluster:
-    """The servers of all hosts. They are asked directly, because this host's agent may be of the former version."""
+    """The database servers of all hosts. They are queried directly, because this host's agent may be an old version."""
 
     def __init__(self) -> None:
         chosen = load(CONFIGURATION, DatabaseConfiguration)
@@ -40,11 +40,11 @@ class Cluster:
         self.own_name = self._own.name
 
     def fetch_statuses(self) -> dict[str, ServerStatus]:
-        """Return the status of each server that answers."""
+        """Return the status of each server that responds."""
         return asyncio.run(patroni.StatusProbe(self._folders).fetch_statuses(self._hosts))
 
     def request_switchover(self, successor: str) -> None:
-        """Ask this host's primary to hand over. Only the standings show whether it does."""
+        """Request a switchover from this host's primary. Poll the standings to see whether it happens."""
         with suppress(PeerUnavailable):  # Patroni responds when it is done, which takes longer than the timeout
             asyncio.run(patroni.Patroni(self._own, self._folders).switch_over(successor))
 
@@ -83,7 +83,7 @@ def upgrade_server() -> bool:
         _wait_until(
             cluster,
             lambda standings: standings.get(name) in _WORKING and needed <= set(standings.values()),
-            f"after its restart, {SERVER_UNIT} does not work as before",
+            f"{SERVER_UNIT} has not rejoined the cluster after its restart",
         )
     print_message(f"{SERVER_UNIT} runs {Path(patroni.PROGRAM).resolve()}")
     return True
@@ -113,7 +113,7 @@ def _wait_until(cluster: Cluster, is_done: Callable[[Mapping[str, Standing]], bo
 
 
 def _runs_other_patroni() -> bool:
-    """Return whether the unit runs, and not the installed Patroni."""
+    """Return whether the server's unit is running a Patroni other than the installed one."""
     pid = units.run("systemctl", "show", "--property=MainPID", "--value", SERVER_UNIT).strip()
     try:
         arguments = Path("/proc", pid, "cmdline").read_bytes().split(b"\0")

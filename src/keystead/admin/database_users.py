@@ -1,6 +1,7 @@
-"""Makes the certificate with which each role of this host logs in to the hosts' own database as a user of its own.
+"""Issues the client certificates with which this host's services log in to the built-in PostgreSQL cluster.
 
-All roles get one, also those that the host does not run. So a service that is added later needs no further step.
+Each service has its own database user. Services that the host does not run get a certificate too, so that adding one
+later needs no further step.
 """
 
 import os
@@ -17,12 +18,12 @@ from keystead.services.database import files
 
 
 def issue_missing_certificates() -> None:
-    """Make the certificates that this host lacks; does nothing on a host without a server. May be repeated."""
+    """Issue the certificates that this host lacks. Idempotent; does nothing on a host without a server."""
     introduction = HostDisk(own_database.STATE).read(files.INTRODUCTION)
     if introduction is None:
         return
     organization = INTRODUCTIONS.decode(introduction).signer.hex()
-    # The parent folder is the agent's, which could replace this one by a link.
+    # The agent owns the parent directory, and could replace this one with a symbolic link.
     with open_folders.made(own_database.PUBLIC / service_users.CREDENTIALS_FOLDER) as folder:
         os.fchmod(folder, 0o755)  # each key has a mode of its own
         for role in service_users.ROLES:
@@ -31,7 +32,7 @@ def issue_missing_certificates() -> None:
 
 
 def discard_certificates() -> None:
-    """Remove what an earlier server of this host has left. A new one does not admit it."""
+    """Remove the certificates of this host's previous server, which a new server would not accept."""
     (own_database.PUBLIC / service_users.ACTIVE_MARKER).unlink(missing_ok=True)
     shutil.rmtree(own_database.PUBLIC / service_users.CREDENTIALS_FOLDER, ignore_errors=True)
 

@@ -1,6 +1,6 @@
-"""``keystead init --own-database``, and ``keystead join`` of such a domain: makes this host a server of the database.
+"""Sets up this host's server of the built-in PostgreSQL cluster, for ``keystead init`` and ``keystead join``.
 
-Only keys and certificates are made here. The database agent does the rest, and no secret leaves the host.
+Only keys and certificates are created here. The database agent does the rest, and no secret leaves the host.
 """
 
 import asyncio
@@ -32,43 +32,48 @@ from keystead.services.database import etcd, files, patroni
 from keystead.services.database.https import LOOPBACK
 
 INSTALL: Final = "systemctl mask etcd postgresql && apt-get install --no-install-recommends etcd-server postgresql"
-"""Masked, because the packages would start servers of their own, and etcd one that lets everybody in."""
+"""The units are masked because the packages would start their own servers, etcd without authentication."""
 INSTALL_PATRONI: Final = "deploy/systemd/install patroni"
 SERVER_UNIT: Final = "keystead-database-server.service"
 UNITS: Final = ("keystead-database.service", SERVER_UNIT)
 CONFIGURATION: Final = production.CONFIGURATION / f"{roles.DATABASE}.toml"
-"""That of the agent. Only hosts with a server have it."""
+"""Only hosts with a database server have this file."""
 PATIENCE: Final = 120.0
-"""Seconds in which a new database accepts connections."""
+"""How long a new database may take to accept connections."""
 _VERSIONS: Final = Path("/usr/lib/postgresql")
 _PREPARED: Final = "own-database"
-"""Folder of a data directory in which the files are made. It stays there, empty, once they are in their place."""
+"""Where in the data directory the server's files are created. It stays, empty, after they are moved."""
 _CLIENTS: Final = (roles.COORDINATOR, roles.AUTHENTICATION, roles.CRYPTOGRAPHY, roles.STORAGE)
 
 
 def chosen_database(url: str | None, *, is_own: bool) -> str | None:
-    """Return the URL of the database that the options name; raises UsageError."""
+    """Return the database URL that the command's options select; raises UsageError."""
     if is_own and url is not None:
         raise UsageError("there can be only one database", "give either --database or --own-database")
     return own_database.URL if is_own else url
 
 
 def check(options: HostOptions) -> None:
-    """Raise OperatorError unless this host can have a server."""
+    """Raise OperatorError unless this host can run a database server."""
     if options.layout != production.Layout.SYSTEMD or options.root != Path("/"):
         raise UsageError(
-            "only the units of this host can run a database", "omit --layout and --root, or give --database"
+            "--own-database works only with systemd on this host", "omit --layout and --root, or give --database"
         )
     if options.database_password is not None:
-        raise UsageError("this database has no passwords", "omit --database-password-file")
+        raise UsageError("--own-database uses certificates, not passwords", "omit --database-password-file")
     if not options.address:
-        raise UsageError("the servers of the database have to reach each other", "give --name and --address")
+        raise UsageError(
+            "--own-database needs an address at which other hosts reach this one", "give --name and --address"
+        )
     _address(options)
     _programs()
 
 
 def set_up(incoming: Path, domain: str, options: HostOptions, *, is_first: bool) -> None:
-    """Make the files of this host's server; may be repeated. The first one is started, and works when this returns."""
+    """Create the files of this host's server. Idempotent.
+
+    On the first host, also start the server and wait until it accepts connections.
+    """
     prepared = incoming / _PREPARED
     if not (own_database.STATE / files.INTRODUCTION).exists():
         _prepare(incoming, DomainId(bytes.fromhex(domain)), options, is_first=is_first)
@@ -125,27 +130,32 @@ def _configuration() -> role_configuration.DatabaseConfiguration:
 
 
 def _address(options: HostOptions) -> str:
-    """Return the address of this host without the port of its link; raises OperatorError."""
+    """Return this host's address without the port of its link; raises OperatorError."""
     host, _ = configured.tcp_address(options.address)
     try:
         return str(msgspec.convert(host, Address))
     except msgspec.ValidationError:
-        raise UsageError(f"no server can be reached at {host!r}", "give a host name or an IPv4 address") from None
+        raise UsageError(
+            f"{host!r} is not a valid address for a database server", "give a host name or an IPv4 address"
+        ) from None
 
 
 def require_patroni() -> None:
     """Raise NotFoundError unless the Patroni that comes with Keystead is installed."""
     if not Path(patroni.PROGRAM).exists():
         raise NotFoundError(
-            f"this host lacks Patroni ({patroni.PROGRAM})", f"run this in a checkout of Keystead: {INSTALL_PATRONI}"
+            f"Patroni is not installed at {patroni.PROGRAM}", f"run this in a checkout of Keystead: {INSTALL_PATRONI}"
         )
 
 
 def _programs() -> Path:
-    """Return the folder of the newest PostgreSQL; raises NotFoundError if that, etcd or Patroni is missing."""
+    """Return the ``bin`` directory of the newest PostgreSQL.
+
+    Raises NotFoundError if PostgreSQL, etcd or Patroni is not installed.
+    """
     found = [path.parent for path in _VERSIONS.glob("*/bin/postgres") if path.parts[-3].isdecimal()]
     if not (found and Path(etcd.PROGRAM).exists()):
-        raise NotFoundError("this host lacks etcd or PostgreSQL", INSTALL)
+        raise NotFoundError("etcd or PostgreSQL is not installed on this host", INSTALL)
     require_patroni()
     return max(found, key=lambda path: int(path.parent.name))
 
@@ -154,11 +164,12 @@ async def _until_usable(url: str) -> None:
     try:
         async with asyncio.timeout(PATIENCE):
             while True:
-                with suppress(OperatorError, RepositoryUnavailable):  # also that the user is not there yet
+                with suppress(OperatorError, RepositoryUnavailable):  # the user may not exist yet
                     await (await postgresql.connected(url)).close()
                     return
                 await asyncio.sleep(0.2)
     except TimeoutError:
         raise UnreachableError(
-            "the database does not start", "read journalctl -u 'keystead-database*', and run the command again"
+            f"the database has not started within {PATIENCE:.0f} seconds",
+            "read journalctl -u 'keystead-database*', and run the command again",
         ) from None

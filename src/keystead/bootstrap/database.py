@@ -1,4 +1,4 @@
-"""The recipe of the database agent."""
+"""The entry point of the database agent."""
 
 import asyncio
 from contextlib import suppress
@@ -31,7 +31,7 @@ from keystead.transport.exchange import RequestConnection
 from keystead.transport.unix import UnixNetwork
 
 _FORMAT_LEVEL: Final = 4
-"""From this level on, agents exchange more than their introductions."""
+"""From this format level on, agents exchange more than their introductions."""
 
 
 def serve(config: Path) -> int:
@@ -82,7 +82,7 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
             agent.monitor.watch_servers(agent.list_hosts),
             agent.monitor.watch_disks(lambda: domain.other_agents() if domain.is_upgraded() else {}),
         )
-        running = [tasks.create_task(one) for one in lasting]
+        running = [tasks.create_task(loop) for loop in lasting]
         await until_stopped()
         for task in running:
             task.cancel()
@@ -92,14 +92,14 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
 
 
 class _Domain:
-    """What the files of this host say of the domain. They come later than the database of a first host."""
+    """Reads this host's files about the domain. On the first host they are created after the database."""
 
     def __init__(self, configuration: DatabaseConfiguration, domain: str, log: Log) -> None:
         self._configuration, self._domain, self._log = configuration, domain, log
         self._directory: DomainDirectory | None = None
 
     def state(self) -> DomainState | None:
-        """Return the newest state; None while there is none."""
+        """Return the newest domain state; None while there is none."""
         if self._directory is None:
             with suppress(OperatorError):
                 self._directory = pinned_domain(self._configuration.domain_directory, self._domain)
@@ -119,7 +119,7 @@ class _Domain:
             return False
 
     def other_agents(self) -> dict[str, str]:
-        """Return the addresses at which the link leads to the agents of other hosts, by name."""
+        """Return the link's local address for the agent of each other host, by host name."""
         try:
             others = other_hosts.known(Path(self._configuration.hosts), Path(self._configuration.domain_directory))
         except OperatorError as error:

@@ -1,8 +1,8 @@
-"""The program with which Patroni makes this host's server a standby: sets its data aside, and copies the primary's.
+"""The program that Patroni runs to make this host's server a standby: sets its data aside and clones the primary.
 
 Patroni runs it for a new host, for a server whose history has diverged from the primary's, and for ``patronictl
-reinit``. It deletes the data directory whenever this program fails. So the directory is moved before anything else, and
-the new copy gets its place only when it is complete, which also makes a power cut harmless.
+reinit``. Patroni deletes the data directory whenever this program fails. So the directory is moved away first, and the
+clone is renamed into place only when it is complete, which also makes a power cut harmless.
 """
 
 import argparse
@@ -50,7 +50,10 @@ def clone(data: Path, programs: Path, connection: str) -> int:
 
 
 def _set_aside(data: Path, target: Path, programs: Path, log: Log) -> None:
-    """Move a data directory unless it is empty. Retries for ever, because to fail would have Patroni delete it."""
+    """Move a data directory to ``target`` unless it is empty.
+
+    Retries forever, because Patroni would delete the directory after a failure.
+    """
     while True:
         try:
             if not any(data.iterdir()):

@@ -1,6 +1,6 @@
-"""Decides what each server of the hosts' own database is good for, from what the servers say about themselves.
+"""Classifies the servers of the built-in PostgreSQL cluster, based on the status that each one reports.
 
-What etcd says about them is not used: it names a dead primary until its lease ends, and for ever without a majority.
+The records in etcd are not used: they name a dead primary until its lease ends, and forever without a majority.
 """
 
 import re
@@ -18,7 +18,7 @@ MIN_FREE_DISK_BYTES: Final = 128 << 20
 
 
 class Software(msgspec.Struct, frozen=True):
-    """The Patroni of a server."""
+    """The version of a server's Patroni."""
 
     version: Annotated[str, msgspec.Meta(pattern=r"\A[0-9][0-9A-Za-z.+-]{0,31}\Z")]
 
@@ -32,7 +32,7 @@ class Replica(msgspec.Struct, frozen=True):
 
 
 class LogPosition(msgspec.Struct, frozen=True):
-    """How far a server is in the write-ahead log: a primary has the first field, a standby the second."""
+    """A server's position in the write-ahead log. A primary reports the first field, a standby the second."""
 
     location: int | None = None
     replayed_location: int | None = None
@@ -52,7 +52,7 @@ class ServerStatus(msgspec.Struct, frozen=True):
     role: str | None = None
     timeline: int | None = None
     sync_standby: bool = False
-    """Whether etcd names it as the server that may take over."""
+    """Whether etcd names this server as the synchronous standby, which may take over."""
     xlog: LogPosition = LogPosition()
     replication: tuple[Replica, ...] = ()
     replication_state: str | None = None
@@ -66,7 +66,7 @@ class ServerStatus(msgspec.Struct, frozen=True):
 
     @property
     def is_primary(self) -> bool:
-        """Whether it accepts changes. Patroni 3 has another word for that."""
+        """Whether the server accepts writes. Patroni 3 calls that role ``master``."""
         return self.is_running and self.role in {"primary", "master"}
 
 
@@ -79,7 +79,7 @@ class DiskStatus(msgspec.Struct, frozen=True, array_like=True):
 
 
 def is_safe_patroni(version: str) -> bool:
-    """Return whether this version keeps a primary that was cut off from taking over again."""
+    """Return whether a Patroni version prevents a partitioned primary from promoting itself again."""
     return _parse_version(version) >= _parse_version(MIN_SAFE_PATRONI_VERSION)
 
 
@@ -88,7 +88,7 @@ def _parse_version(version: str) -> list[int]:
 
 
 def classify_servers(hosts: Iterable[str], statuses: Mapping[str, ServerStatus]) -> dict[str, Standing]:
-    """Return the standing of each host. ``statuses`` has those that have answered."""
+    """Return the standing of each host. ``statuses`` contains only the hosts that have responded."""
     primaries = [name for name, status in statuses.items() if status.is_primary]
     # A former primary may not have noticed its successor yet.
     primary = max(primaries, key=lambda name: statuses[name].timeline or 0, default="")
@@ -118,7 +118,7 @@ def find_host(standings: Mapping[str, Standing], standing: Standing) -> str | No
 
 
 def should_hand_over(host: str, standings: Mapping[str, Standing], disks: Mapping[str, DiskStatus]) -> bool:
-    """Return whether a host has the primary on a full disk, and the standby that would take over is better off."""
+    """Return whether a host has the primary on a full disk, and the synchronous standby has enough space."""
     successor = find_host(standings, "synchronous")
     if standings.get(host) != "primary" or successor is None or host not in disks:
         return False

@@ -1,7 +1,7 @@
-"""Decides which hosts have a server of the database, and makes the members of etcd follow (``spec/own-database.md``).
+"""Decides which hosts have a database server, and how etcd's membership must change (``spec/own-database.md``).
 
-Every host decides for itself, and may not know the newest state of the domain yet. So it removes only hosts that it
-has seen leave, and adds only those that answer it now.
+Every host decides for itself, and may not know the newest domain state yet. So it removes only hosts that it has seen
+leave, and adds only hosts that are responding now.
 """
 
 from collections.abc import Collection, Sequence
@@ -17,19 +17,19 @@ from keystead.identifiers import OperatorId
 POSTGRESQL_PORT: Final = 7602
 PATRONI_PORT: Final = 7603
 ETCD_PORT: Final = 7604
-"""For other members of etcd."""
+"""The port on which etcd listens for its other members."""
 LOCAL_ETCD_PORT: Final = 7605
-"""For its clients, on the loopback address."""
+"""The port on which etcd listens for clients, on the loopback address."""
 
 
 class Host(msgspec.Struct, frozen=True):
-    """Another host whose introduction was accepted. It is never replaced."""
+    """Another host whose introduction was accepted. The introduction is never replaced."""
 
     introduction: Introduction
     link: OperatorId
 
     def has_left(self, state: DomainState) -> bool:
-        """Whether a quorum has removed it. To replace the key of one of its services does not."""
+        """Return whether a quorum has removed the host. Replacing the key of one of its services is not a removal."""
         return state.operator(self.link) is None and state.operator(self.introduction.signer) is None
 
 
@@ -38,18 +38,18 @@ class Member(msgspec.Struct, frozen=True):
 
     id: int
     name: str
-    """Empty until it has started."""
+    """Empty until the member has started."""
     url: str
     is_learner: bool
-    """Whether it does not vote yet."""
+    """Whether the member does not vote yet."""
 
     def is_of(self, host: Introduction) -> bool:
-        """Whether it is that of a host, and not of another one that had or has the same address."""
+        """Return whether this is a host's member, and not that of another host with the same address."""
         return self.url == member_url(host) and self.name in {"", member_name(host)}
 
 
 class Step(msgspec.Struct, frozen=True):
-    """One change of the members of etcd."""
+    """One change of etcd's membership."""
 
     action: Literal["remove", "promote", "add"]
     host: Introduction
@@ -62,26 +62,31 @@ def member_name(host: Introduction) -> str:
 
 
 def member_url(host: Introduction) -> str:
-    """Return where other members of etcd reach that of a host."""
+    """Return the URL at which other etcd members reach a host's member."""
     return f"https://{host.address}:{ETCD_PORT}"
 
 
 def accepted(encoded: bytes, name: str, state: DomainState, known: Collection[Introduction]) -> Host:
-    """Return the host that has introduced itself under this name; raises a Refusal."""
+    """Verify an introduction that came from the host ``name``, and return that host; raises a Refusal."""
     new = verified(encoded, name, state)
-    link = next((one for one in state.operators_with(Permission.LINK).values() if one.name == name), None)
+    link = next(
+        (operator for operator in state.operators_with(Permission.LINK).values() if operator.name == name), None
+    )
     if link is None:
         raise NotPermitted(f"the domain has no host {name}")
-    for one in known:
-        if new.name == one.name or new.address == one.address or new.signer == one.signer:
-            raise NotPermitted(f"{name} has the name, the address or the coordinator of {one.name}")
+    for other in known:
+        if new.name == other.name or new.address == other.address or new.signer == other.signer:
+            raise NotPermitted(f"{name} has the name, the address or the coordinator of {other.name}")
     return Host(new, link.id)
 
 
 def next_step(
     members: Sequence[Member], hosts: Collection[Host], state: DomainState, answering: Collection[str]
 ) -> Step | None:
-    """Return what etcd has to do next, if anything. ``answering`` are the names of hosts that have just answered."""
+    """Return the next change of etcd's membership, if one is needed.
+
+    ``responding`` names the hosts that have just responded.
+    """
     of_hosts = [(host, next((one for one in members if one.is_of(host.introduction)), None)) for host in hosts]
     for host, member in of_hosts:
         if member is not None and host.has_left(state):
@@ -96,5 +101,5 @@ def next_step(
 
 
 def trusted(members: Sequence[Member], hosts: Collection[Host], state: DomainState) -> list[Host]:
-    """Return the hosts that stay trusted. One that has left may be needed for the majority that removes it."""
+    """Return the hosts that stay trusted. A removed host stays until etcd has dropped it, which may need its vote."""
     return [host for host in hosts if not host.has_left(state) or any(one.is_of(host.introduction) for one in members)]

@@ -1,6 +1,6 @@
-"""The database agent: makes the hosts of a domain the servers of one PostgreSQL database, which fails over.
+"""The database agent: runs the built-in PostgreSQL cluster, with one server on each host of the domain.
 
-Patroni runs each server and chooses the primary; etcd counts the votes. The agent tells both whom to trust: the hosts
-that a quorum has approved, by the certificates in their signed introductions. It trusts no link, and holds no key of an
-operator. Whoever controls it controls the database on all hosts (``docs/threat-model.md``, L37).
+Patroni runs each server and chooses the primary; etcd provides the consensus. The agent configures both to trust the
+hosts that a quorum has approved, by the certificates in their signed introductions. It trusts no link, and holds no
+operator's key. An attacker who controls it controls the database on all hosts (``docs/threat-model.md``, L37).
 """

@@ -1,4 +1,4 @@
-"""Keeps etcd, Patroni and PostgreSQL of this host in line with the hosts that the domain has."""
+"""Keeps this host's etcd, Patroni and PostgreSQL in line with the domain's list of hosts."""
 
 import asyncio
 import shutil
@@ -28,7 +28,6 @@ from keystead.services.database.takeover import Takeover
 from keystead.transport.exchange import exchange
 
 LOOK: Final = 1.0
-"""Seconds between two rounds."""
 CLEANUP_INTERVAL_SECONDS: Final = 30.0
 _END_STRANGERS: Final = """
 SELECT pg_terminate_backend(pid) FROM (
@@ -37,16 +36,16 @@ SELECT pg_terminate_backend(pid) FROM (
 ) AS session
 WHERE signer <> ALL (string_to_array(?, ',')) OR (usename = ? AND signer = ANY (string_to_array(?, ',')))
 """
-"""PostgreSQL looks at a certificate only when a connection begins."""
+"""PostgreSQL checks a client's certificate only when a connection begins."""
 
 
 class Agent:
-    """The agent of one host. Owned by one event loop."""
+    """The database agent of one host. Owned by one event loop."""
 
     def __init__(
         self, own: Introduction, folders: files.Folders, disk: Disk, public: Disk, network: Network, log: EventLog
     ) -> None:
-        """``disk`` and ``public`` write the two folders."""
+        """``disk`` writes the agent's private directory, and ``public`` the one that services read."""
         self._own = own
         self._folders = folders
         self._disk, self._public = disk, public
@@ -70,7 +69,7 @@ class Agent:
         self._problem = "it has just started"
 
     def report(self) -> Report:
-        """Return the metrics of all servers, and the problem of this one if it has any."""
+        """Return the metrics of all servers, and the problem of this host's server if it has one."""
         return Report(self._problem, tuple(self.monitor.list_samples()))
 
     def list_hosts(self) -> list[Introduction]:
@@ -83,15 +82,16 @@ class Agent:
         others: Callable[[], Mapping[str, str]],
         is_upgraded: Callable[[], bool],
     ) -> None:
-        """Work until cancelled.
+        """Reconcile etcd and Patroni with the domain, once a second, until cancelled.
 
-        ``domain`` returns its newest state, None before the host is complete. ``others`` returns the addresses of the
-        other hosts' agents by name. ``is_upgraded`` returns whether all hosts know a certificate for each role.
+        ``domain`` returns the newest domain state, or None before the host is fully set up. ``others`` returns the
+        addresses of the other hosts' agents by name. ``is_upgraded`` returns whether all hosts support a certificate
+        for each service.
         """
         try:
             while True:
                 agents, state = others(), domain()  # in this order, the state is the newer one
-                # Whoever can write the domain's directory could hide the versions that have added a host.
+                # An attacker who can write the domain's directory could hide the versions that added a host.
                 is_usable = state is not None and state.version >= self._accepted.version
                 try:
                     await self._look(state if is_usable else None, agents)
@@ -99,14 +99,14 @@ class Agent:
                         await self._clients.synchronize(self._etcd, self._all)
                 except PeerUnavailable as error:
                     self._problem = str(error)
-                except OSError as error:  # on a full disk, to end would also end etcd and the handover
+                except OSError as error:  # exiting on a full disk would also stop etcd and the handover
                     self._problem = f"it cannot write its files or start etcd: {error.strerror}"
                 await asyncio.sleep(LOOK)
         finally:
             await self._etcd.stop()
 
     async def end_strangers(self, server: Queries) -> None:
-        """End the connections whose certificates this host's PostgreSQL no longer admits, until cancelled."""
+        """Terminate the sessions whose certificates this host's PostgreSQL no longer accepts, until cancelled."""
         while True:
             signers, revoked = ",".join(host.signer.hex() for host in self._all), ",".join(self._clients.list_revoked())
             with suppress(RepositoryUnavailable):
@@ -123,7 +123,7 @@ class Agent:
         return [host.name for host in self._all] if is_complete else []
 
     async def maintain_users(self, grants: GrantKeeper) -> None:
-        """Keep the users of the services up to date, and have this host's roles log in as these, until cancelled."""
+        """Keep the services' database users up to date, and switch this host's services to them, until cancelled."""
         while True:
             standings = self.monitor.standings
             with suppress(RepositoryUnavailable, OSError):
@@ -156,7 +156,7 @@ class Agent:
     async def _look(self, state: DomainState | None, others: Mapping[str, str]) -> None:
         answering = set() if state is None else await self._meet(state, others)
         if self._write_certificates():
-            await self._etcd.stop()  # it reads them only when it starts
+            await self._etcd.stop()  # etcd reads the certificates only when it starts
         await self._etcd.keep_running(self._others)
         members = await self._etcd.members()
         self._member_count = len(members)
@@ -167,7 +167,7 @@ class Agent:
         await self._tend_patroni(is_alone=len(members) == 1)
 
     async def _meet(self, state: DomainState, others: Mapping[str, str]) -> set[str]:
-        """Ask the hosts that are not in etcd for their introductions; return the names of those that answered."""
+        """Request introductions from the hosts that are not in etcd; return the names of those that responded."""
         names = sorted(others.keys() - self._in_etcd)
         answers = await asyncio.gather(*(self._ask(others[name]) for name in names))
         answered = {name: answer for name, answer in zip(names, answers, strict=True) if answer is not None}
@@ -211,7 +211,7 @@ class Agent:
         has_replicated = "synchronous" in found.values() and found.keys() == {host.name for host in self._all}
         if has_replicated and self._disk.read(files.HOST_REMOVED) is not None:
             self._disk.remove(files.HOST_REMOVED)
-        # Not before there is one: while the second host copies the database, changes would wait.
+        # Require a standby only once there is one, or changes would block while the second host clones the database.
         require_standby = False if is_alone else True if "synchronous" in found.values() else None
         if "primary" in found.values() or require_standby is not None:  # before that, there may be no settings yet
             changed = await self._patroni.update_settings(require_standby=require_standby)
@@ -224,14 +224,14 @@ class Agent:
         self._accepted = accepted
 
     def _write_certificates(self) -> bool:
-        """Write whom etcd, PostgreSQL and the roles trust; return whether the servers have changed."""
+        """Write the certificates that etcd, PostgreSQL and the services trust; return whether the servers changed."""
         servers = b"".join(one.server_certificate for one in self._all)
         if _renew(self._disk, files.CLIENTS, servers + b"".join(self._clients.list_trusted(self._all))):
             self._is_reloaded = False
         return _renew(self._public, files.SERVERS, servers)
 
     def _write_servers(self) -> None:
-        """Write what Patroni and the roles wait for. This host must be a member of etcd."""
+        """Write Patroni's configuration and the servers' addresses. This host must be a member of etcd."""
         servers = b"".join(one.server_certificate for one in self._all)
         name = f"servers-{sha256(servers).hex()[:16]}.pem"
         _renew(self._disk, name, servers)
@@ -251,7 +251,7 @@ class Agent:
 
 
 async def _may_lack_changes(server: Queries) -> bool:
-    """Return True if this host's server cannot be read, or has changes on record that were lost and are not back."""
+    """Return whether this host's server is unreadable, or records lost changes that were not recovered."""
     try:
         ((has_table,),) = await server.fetch("SELECT to_regclass('lost_changes') IS NOT NULL")
         return bool(has_table and await server.fetch("SELECT 1 FROM lost_changes WHERE recovered = 0 LIMIT 1"))
@@ -260,7 +260,7 @@ async def _may_lack_changes(server: Queries) -> bool:
 
 
 def _renew(disk: Disk, name: str, content: bytes) -> bool:
-    """Write a file unless it has this content; return whether it had another."""
+    """Write a file unless it already has this content; return whether it was written."""
     is_new = disk.read(name) != content
     if is_new:
         disk.write(name, content)

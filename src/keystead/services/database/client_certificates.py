@@ -1,6 +1,7 @@
-"""Replaces the one certificate that a host's roles share by one for each role (``spec/own-database.md``, section 4).
+"""Replaces the client certificate that a host's services share with one for each service.
 
-Hosts tell each other through etcd, which only the servers can write. They are superusers already, so nothing is signed.
+Hosts publish their certificates in etcd, which only the servers can write. They are superusers already, so nothing is
+signed (``spec/own-database.md``, section 4).
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -23,23 +24,23 @@ _KEY_PREFIX: Final = "/keystead/clients/"
 
 
 class ClientRecord(msgspec.Struct, frozen=True):
-    """The certificates of a host's roles, and its progress in switching to them."""
+    """The certificates of a host's services, and the host's progress in switching to them."""
 
     certificates: dict[str, bytes]
-    """PEM, by role."""
+    """PEM certificates, by service name."""
     admitted: list[bytes]
     """The digest of each host's certificates that this host's server admits."""
     is_shared_revoked: bool
-    """Whether its roles have stopped using the clients' certificate of its introduction."""
+    """Whether the host's services have stopped using the shared certificate of its introduction."""
 
     @property
     def digest(self) -> bytes:
-        """Identifies the certificates."""
+        """A hash that identifies the certificates."""
         return sha256(b"".join(pem for _, pem in sorted(self.certificates.items())))
 
 
 def decode_record(encoded: bytes, host: Introduction) -> ClientRecord:
-    """Return a host's record; raises FormatError unless each certificate is for its role on that host alone."""
+    """Decode a host's record; raises FormatError unless each certificate names its service and that host."""
     try:
         record = msgspec.msgpack.decode(encoded, type=ClientRecord)
     except msgspec.DecodeError:
@@ -53,7 +54,7 @@ class ClientCertificates:
     """The records of all hosts, by the hexadecimal id of their coordinator. Owned by one event loop."""
 
     def __init__(self, own: Introduction, folders: files.Folders, disk: Disk, public: Disk, log: EventLog) -> None:
-        """Begin with the stored records, since PostgreSQL may run while etcd does not."""
+        """Load the stored records, because PostgreSQL may run while etcd does not."""
         self._own = own
         self._folders = folders
         self._disk, self._public = disk, public
@@ -62,7 +63,7 @@ class ClientCertificates:
         self._records = {} if stored is None else msgspec.msgpack.decode(stored, type=dict[str, ClientRecord])
 
     def list_trusted(self, hosts: Sequence[Introduction]) -> list[bytes]:
-        """Return the certificates of roles that PostgreSQL admits."""
+        """Return the client certificates that PostgreSQL must accept."""
         trusted = []
         for host in hosts:
             record = self._records.get(host.signer.hex())
@@ -77,9 +78,9 @@ class ClientCertificates:
         return [signer for signer, record in self._records.items() if record.is_shared_revoked]
 
     async def synchronize(self, etcd: Etcd, hosts: Sequence[Introduction]) -> None:
-        """Publish this host's record, and take over those of all hosts; raises PeerUnavailable.
+        """Publish this host's record, and load the records of all hosts; raises PeerUnavailable.
 
-        Call it only when PostgreSQL has been given the result of ``list_trusted``: the record says so.
+        Call this only after PostgreSQL was given the result of ``list_trusted``, because the record states that.
         """
         published = await etcd.read_prefix(_KEY_PREFIX)
         own_record = ClientRecord(
@@ -96,11 +97,11 @@ class ClientCertificates:
             self._records = records
 
     def is_active(self) -> bool:
-        """Return whether this host's roles use their own certificates. That is never undone."""
+        """Return whether this host's services use their own certificates. That is never undone."""
         return self._public.read(service_users.ACTIVE_MARKER) is not None
 
     def activate_if_admitted(self, serving: Collection[Introduction]) -> None:
-        """Have this host's roles use their own certificates, if each of these hosts admits all of them."""
+        """Switch this host's services to their own certificates, if every serving host accepts all of them."""
         own_record = self._records.get(self._own.signer.hex())
         if own_record is None or own_record.certificates.keys() != set(service_users.ROLES):
             return
@@ -110,7 +111,7 @@ class ClientCertificates:
             self._log.info("service_users_activated")
 
     def _accept(self, published: Mapping[str, bytes], hosts: Sequence[Introduction]) -> dict[str, ClientRecord]:
-        """Return the records of these hosts. One that is missing or malformed leaves the former one in force."""
+        """Return the record of each host. If the published one is missing or malformed, the stored one stays."""
         records = {}
         for host in hosts:
             signer = host.signer.hex()

@@ -1,4 +1,4 @@
-"""Runs this host's member of etcd, and changes who the members are."""
+"""Runs this host's etcd member, and is the client for etcd's membership and keys."""
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
@@ -15,11 +15,11 @@ from keystead.services.database.https import LOOPBACK, JsonServer
 
 PROGRAM: Final = "/usr/bin/etcd"
 _STOPPED_WITHIN: Final = 2.0
-"""Seconds in which a leader hands over. After that etcd only waits for clients to leave, which Patroni never does."""
+"""Enough for a leader to hand over. After that etcd only waits for clients to leave, which Patroni never does."""
 
 
 class _Listed(msgspec.Struct, frozen=True):
-    """A member as etcd tells it to its clients."""
+    """A member in the format of etcd's client API."""
 
     id: int = msgspec.field(name="ID")
     urls: list[str] = msgspec.field(name="peerURLs")
@@ -28,12 +28,12 @@ class _Listed(msgspec.Struct, frozen=True):
 
     @property
     def member(self) -> Member:
-        """The same in our words."""
+        """The member as an ``EtcdMember``."""
         return Member(self.id, self.name, ",".join(self.urls), self.is_learner)
 
 
 class _ListedToPeer(_Listed, frozen=True):
-    """A member as etcd tells it to other members."""
+    """A member in the format of etcd's peer API."""
 
     id: int = msgspec.field(name="id")
 
@@ -61,7 +61,7 @@ class _Range(msgspec.Struct, frozen=True):
 
 
 class Etcd:
-    """This host's member. Owned by one event loop."""
+    """This host's etcd member. Owned by one event loop."""
 
     def __init__(self, own: Introduction, folders: Folders) -> None:
         self._own = own
@@ -72,7 +72,7 @@ class Etcd:
         self._was_started_alone = False
 
     async def keep_running(self, others: Iterable[Introduction]) -> None:
-        """Start it unless it runs. Raises PeerUnavailable while it is new, and none of the others has added it."""
+        """Start etcd unless it is running. Raises PeerUnavailable for a new member that no other host has added yet."""
         if self._process is not None and self._process.returncode is None:
             return
         has_data = any(self._data.glob("member/wal/*.wal"))
@@ -90,7 +90,7 @@ class Etcd:
         self._process = await asyncio.create_subprocess_exec(PROGRAM, *self._arguments(), *first, env={})
 
     async def stop(self) -> None:
-        """Return when it has ended."""
+        """Stop etcd, and wait for the process to exit."""
         process, self._process = self._process, None
         if process is None:
             return
@@ -102,7 +102,7 @@ class Etcd:
         await process.wait()
 
     async def members(self) -> list[Member]:
-        """Return all members; raises PeerUnavailable, also while this one does not vote."""
+        """Return all members; raises PeerUnavailable, also while this member is a learner."""
         listed = await self._local.ask("POST", "/v3/cluster/member/list", _List, {})
         if self._was_started_alone:  # otherwise an operator has just created the file, for the next start
             (self._folders.own / ALONE).unlink(missing_ok=True)
@@ -110,13 +110,13 @@ class Etcd:
         return [one.member for one in listed.members]
 
     async def take(self, step: Step) -> None:
-        """Change the members; raises PeerUnavailable, also if etcd finds that too risky at present."""
+        """Apply a membership change; raises PeerUnavailable, also if etcd rejects it as unsafe for now."""
         adding = {"peerURLs": [member_url(step.host)], "isLearner": True}
         body = adding if step.action == "add" else {"ID": str(step.member)}
         await self._local.send("POST", f"/v3/cluster/member/{step.action}", body)
 
     async def read_prefix(self, prefix: str) -> dict[str, bytes]:
-        """Return this member's values, which may be stale, by the rest of their keys; raises PeerUnavailable."""
+        """Return the values under a prefix, which may be stale, by the rest of their keys; raises PeerUnavailable."""
         start = prefix.encode()
         request = {"key": start, "range_end": start + b"\xff", "serializable": True}
         found = await self._local.ask("POST", "/v3/kv/range", _Range, request)
@@ -156,7 +156,7 @@ class Etcd:
             peer = JsonServer(other.address, ETCD_PORT, other.server_certificate, folders.certificate, folders.key)
             with suppress(PeerUnavailable):
                 members = [one.member for one in await peer.ask("GET", "/members", list[_ListedToPeer])]
-                # One that has a name has run before. Without its data, it could vote twice.
+                # A member that has a name has run before. Without its data, it could vote twice.
                 if any(one.is_of(self._own) and not one.name for one in members):
                     return members
         raise PeerUnavailable("no other host has added this one to the database yet")

@@ -1,4 +1,4 @@
-"""The log, as the parts of the database agent use it."""
+"""The logging interface that the parts of the database agent depend on."""
 
 from typing import Literal, Protocol
 
@@ -10,4 +10,4 @@ class EventLog(Protocol):
         """Log a normal event."""
 
     def rarely(self, level: Literal["warning", "error"], event: str, /, **fields: object) -> None:
-        """Log an event that may repeat at every attempt."""
+        """Log an event that may repeat at every attempt, with rate limiting."""

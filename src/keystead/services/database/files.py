@@ -12,23 +12,23 @@ INTRODUCTION: Final = "introduction"
 CERTIFICATE: Final = "server.pem"
 KEY: Final = "server.key"
 ALONE: Final = "alone"
-"""Empty file that has etcd begin with this host as its only member, once."""
+"""An empty file that makes etcd start once with this host as its only member."""
 HOSTS: Final = "hosts"
 """The other hosts that the agent has accepted."""
 CLIENTS: Final = "clients.pem"
 """The certificates that PostgreSQL accepts."""
 CLIENT_RECORDS: Final = "client-records"
-"""What each host has published about the certificates of its roles."""
+"""The record that each host has published about the certificates of its services."""
 HOST_REMOVED: Final = "host-removed"
 """Empty file that exists from the removal of a host until one of the others is a synchronous standby."""
 PATRONI: Final = "patroni.yml"
 DATA: Final = "postgresql"
 """The data directory of PostgreSQL."""
 FORMER_DATA: Final = "former-data"
-"""Has the data directories that were replaced by a new copy of the database."""
+"""Contains the data directories that were replaced by a new clone of the database."""
 ADDRESSES: Final = "addresses"
 SERVERS: Final = "servers.pem"
-"""These two are public: the roles find the servers by them."""
+"""This file and ``ADDRESSES`` are public: services use them to find and verify the servers."""
 
 
 class AcceptedHosts(msgspec.Struct, frozen=True):
@@ -45,26 +45,26 @@ def read_accepted_hosts(disk: Disk) -> AcceptedHosts:
 
 
 class Folders(msgspec.Struct, frozen=True):
-    """Where the files are."""
+    """The directories of a host's database server."""
 
     own: Path
     public: Path
     sockets: Path
-    """Those of PostgreSQL."""
+    """Contains PostgreSQL's Unix sockets."""
     programs: Path
-    """Those of PostgreSQL."""
+    """Contains PostgreSQL's executables."""
 
     @property
     def certificate(self) -> str:
-        """The certificate of etcd, Patroni and PostgreSQL, as clients and as servers."""
+        """The path of the certificate that etcd, Patroni and PostgreSQL use, as clients and as servers."""
         return str(self.own / CERTIFICATE)
 
     @property
     def key(self) -> str:
-        """Its private key."""
+        """The path of that certificate's private key."""
         return str(self.own / KEY)
 
     @property
     def servers(self) -> str:
-        """The certificates of all hosts' servers."""
+        """The path of the file with the server certificates of all hosts."""
         return str(self.public / SERVERS)

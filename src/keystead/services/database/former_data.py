@@ -1,7 +1,7 @@
-"""The data directories that this host's server had before it copied the database anew.
+"""The data directories that this host's server set aside before it cloned the database again.
 
-A server that was the primary may hold changes that no other one has. Normally none of these was acknowledged. But after
-a forced failover they may be the last copy of keys, so they are set aside, and removed only within published limits.
+A former primary may hold changes that no other server has. Normally none of them was acknowledged. But after a forced
+failover they may be the last copy of keys, so they are set aside, and removed only within documented limits.
 """
 
 import os
@@ -36,12 +36,15 @@ def format_name(now_ms: int) -> str:
 
 
 def list_paths(folder: Path) -> list[Path]:
-    """Return the copies in a folder, oldest first. One that an operator has renamed is not listed, and so stays."""
+    """Return the copies in a directory, oldest first.
+
+    A copy that an operator has renamed is not listed, so it stays.
+    """
     return sorted(path for path in folder.glob("*") if _NAME.fullmatch(path.name))
 
 
 def list_copies(folder: Path) -> list[FormerCopy]:
-    """Return the same with their ages and sizes."""
+    """Return the copies in a directory with their ages and sizes, oldest first."""
     copies = []
     for path in list_paths(folder):
         with suppress(ValueError):
@@ -61,7 +64,7 @@ def measure_size(directory: Path) -> int:
 
 
 def select_expired(copies: Sequence[FormerCopy], now_ms: int, disk_bytes: int) -> list[FormerCopy]:
-    """Return the copies to remove, of a list that begins with the oldest. Only its age removes the newest one."""
+    """Return the copies to remove, from a list sorted oldest first. The newest copy expires only by age."""
     kept = [copy for copy in copies if now_ms - copy.set_aside_at_ms < _RETENTION_MS][-MAX_COPIES:]
     while len(kept) > 1 and sum(copy.size_bytes for copy in kept) > MAX_DISK_SHARE * disk_bytes:
         del kept[0]

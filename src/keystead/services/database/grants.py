@@ -1,4 +1,4 @@
-"""Creates the users of the services on the primary, and renews their rights whenever the tables change."""
+"""Creates the services' database users on the primary, and renews their privileges whenever the tables change."""
 
 from typing import Final
 
@@ -15,10 +15,10 @@ SELECT has_table_privilege(CAST(to_regrole(?) AS OID), CAST(to_regclass('public.
 
 
 class GrantKeeper:
-    """Works on this host's server, as the superuser. Every method raises RepositoryUnavailable.
+    """Maintains the privileges on this host's server, as the superuser. Every method raises RepositoryUnavailable.
 
-    The connection must have ``pg_catalog`` alone as its search path, and reads no table of the repository. Otherwise
-    the owner of the database could have it run a function of theirs.
+    The connection must have only ``pg_catalog`` as its search path, and reads no table of the repository. Otherwise the
+    owner of the database could make the superuser run a function.
     """
 
     def __init__(self, database: Queries) -> None:
@@ -27,7 +27,7 @@ class GrantKeeper:
         """With their object ids, since an upgrade of the schema may replace a table by one of the same name."""
 
     async def renew(self) -> bool:
-        """Apply the rights if this server is the primary and its tables have changed; return whether it did."""
+        """Grant the privileges if this server is the primary and its tables have changed; return whether it did."""
         rows = await self._database.fetch(_LIST_TABLES)
         tables = {name: oid for name, oid, is_standby in rows if not is_standby}
         is_due = bool(tables) and tables != self._granted_tables
@@ -37,6 +37,6 @@ class GrantKeeper:
         return is_due
 
     async def has_grants(self) -> bool:
-        """Return whether the users and their rights have reached this server."""
+        """Return whether the users and their privileges have been replicated to this server."""
         ((found,),) = await self._database.fetch(_HAS_GRANTS, (service_users.format_user_name("cryptography"),))
         return bool(found)

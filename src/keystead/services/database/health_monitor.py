@@ -23,12 +23,12 @@ from keystead.transport.exchange import exchange
 
 POLL_INTERVAL_SECONDS: Final = 1.0
 HANDOVER_INTERVAL_SECONDS: Final = 60.0
-"""If no standby takes over, Patroni starts the primary again. It then serves reads for so long."""
+"""If no standby takes over, Patroni restarts the primary, which then serves reads for this long."""
 DISK_REQUEST: Final = b"disk"
 
 
 class HealthMonitor:
-    """The view that one host has of all servers. Owned by one event loop."""
+    """One host's view of all database servers. Owned by one event loop."""
 
     def __init__(self, own: Introduction, folders: files.Folders, network: Network, log: EventLog) -> None:
         self._own = own

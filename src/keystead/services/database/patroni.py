@@ -1,4 +1,4 @@
-"""Configures this host's Patroni, which runs PostgreSQL in a unit of its own, and asks it about all servers."""
+"""Configures and queries Patroni, which runs this host's PostgreSQL in a separate systemd unit."""
 
 import asyncio
 import shlex
@@ -42,9 +42,9 @@ _SHARED: Final = {
         },
     },
 }
-"""Defaults of what all hosts share. Patroni keeps them in etcd, where ``patronictl edit-config`` changes them."""
+"""Default settings of all hosts. Patroni stores them in etcd, where ``patronictl edit-config`` changes them."""
 _FORMER_DEFAULTS: Final = {"ttl": 12}
-"""Values of ``_SHARED`` in earlier versions. Any other value is an operator's choice, and stays."""
+"""Defaults of earlier versions. Any other value is an operator's choice, and stays."""
 _CLONE_COMMAND: Final = (sys.executable, "-I", "-m", "keystead.bootstrap.database_clone")
 
 
@@ -70,7 +70,7 @@ def find_outdated_settings(
 def configuration(
     own: Introduction, folders: Folders, servers: str, *, may_found: bool, is_fenced: bool = False
 ) -> dict[str, Any]:
-    """Return the configuration of Patroni. It reads the file ``servers`` anew only if that has another name."""
+    """Return Patroni's configuration. Patroni rereads the file ``servers`` only if its name has changed."""
     tls = {"certfile": folders.certificate, "keyfile": folders.key}
     found = {
         "scope": "keystead",
@@ -157,23 +157,23 @@ def _postgresql(own: Introduction, folders: Folders) -> dict[str, Any]:
             "ssl_cert_file": folders.certificate,
             "ssl_key_file": folders.key,
             "ssl_ca_file": str(folders.own / CLIENTS),
-            "wal_sender_timeout": "5s",  # for so long, commits wait for a synchronous standby that has vanished
+            "wal_sender_timeout": "5s",  # how long commits wait for a synchronous standby that has vanished
             "wal_retrieve_retry_interval": "1s",
-            "client_connection_check_interval": "1s",  # or statements that were given up meanwhile pile up
+            "client_connection_check_interval": "1s",  # or the statements of clients that timed out pile up
             "log_checkpoints": "off",
         },
     }
 
 
 class StatusProbe:
-    """Asks the Patroni of each host about its own server."""
+    """Queries each host's Patroni for the status of its server."""
 
     def __init__(self, folders: Folders) -> None:
         self._folders = folders
         self._servers: dict[Introduction, JsonServer] = {}
 
     async def fetch_statuses(self, hosts: Sequence[Introduction]) -> dict[str, ServerStatus]:
-        """Return the status of each host that answers, by name."""
+        """Return the status of each host that responds, by name."""
         self._servers = {host: self._servers.get(host) or self._make_client(host) for host in hosts}
         statuses = await asyncio.gather(*(self._fetch_status(self._servers[host]) for host in hosts))
         return {host.name: status for host, status in zip(hosts, statuses, strict=True) if status is not None}
@@ -197,7 +197,7 @@ class Patroni:
         self._local = JsonServer(LOOPBACK, PATRONI_PORT, own.server_certificate, folders.certificate, folders.key)
 
     async def reload(self) -> None:
-        """Have it read its configuration again, and PostgreSQL its certificates."""
+        """Make Patroni reread its configuration, and PostgreSQL its certificates."""
         await self._local.send("POST", "/reload")
 
     async def fetch_status(self) -> ServerStatus:
