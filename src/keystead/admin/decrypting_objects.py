@@ -8,17 +8,16 @@ import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from datetime import UTC, datetime
+from http import HTTPStatus
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import IO, Any, Final
-from urllib.error import HTTPError
 from urllib.parse import urlsplit
-from urllib.request import Request
 
 import msgspec
 
 from keystead.admin.console import command
-from keystead.admin.login.web import opener
+from keystead.admin.login.web import send_request
 from keystead.core.objects.data_keys import StoredDataKey
 from keystead.core.objects.key_requests import data_key_request
 from keystead.core.objects.requests import ObjectName
@@ -26,7 +25,7 @@ from keystead.core.protocols.aws_json.model import KMS
 from keystead.core.protocols.aws_json.rendering import CONTENT_TYPE
 from keystead.core.protocols.sigv4 import canonical
 from keystead.core.protocols.sigv4.any_request import Signer
-from keystead.errors import ForbiddenError, NotFoundError, OperatorError, ServiceError, UnreachableError, UsageError
+from keystead.errors import ForbiddenError, NotFoundError, OperatorError, ServiceError, UsageError
 from keystead.host.system import HostClock
 from keystead.host.terminal import Exit, print_message, show_json
 from keystead.primitives.secret import Secret
@@ -36,7 +35,6 @@ from keystead.services.storage.recent import RecentObjects
 from keystead.services.storage.stored_objects import Found, ObjectReader
 
 _VARIABLES: Final = ("AWS_ENDPOINT_URL_KMS", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
-_PATIENCE: Final = 30.0
 _TIMESTAMP: Final = "%Y%m%dT%H%M%SZ"
 
 
@@ -149,15 +147,10 @@ def _asked(environment: Mapping[str, str], action: str, body: bytes, region: str
     } | ({"x-amz-security-token": token} if token else {})
     credentials = {"access_key_id": access_key_id, "secret_access_key": secret}
     signed = canonical.signed("/", headers, body, region=region, service="kms", **credentials)
-    try:
-        with opener().open(Request(url, body, signed), timeout=_PATIENCE) as response:  # noqa: S310 - what AWS clients use
-            answer: bytes = response.read()
-            return answer
-    except HTTPError as error:
-        with error:
-            raise _refused(error.read()) from None
-    except OSError as error:
-        raise UnreachableError(f"{url} does not answer: {error}", "check AWS_ENDPOINT_URL_KMS") from None
+    response = send_request(url, body, signed, "check AWS_ENDPOINT_URL_KMS")
+    if response.status >= HTTPStatus.MULTIPLE_CHOICES:
+        raise _refused(response.body)
+    return response.body
 
 
 def _refused(body: bytes) -> OperatorError:

@@ -3,11 +3,11 @@
 The storage service could not do this by itself: each object needs the signature of a customer who may decrypt it.
 """
 
-import http.client
 import os
 import time
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from http import HTTPStatus
 from pathlib import Path
 from threading import local
 from typing import Final
@@ -16,23 +16,23 @@ from urllib.parse import quote, unquote, urlsplit
 import msgspec
 
 from keystead.admin.console import command
+from keystead.core.backoff import Backoff
 from keystead.core.objects.documents import parse_document
 from keystead.core.objects.headers import KEY
 from keystead.core.protocols.sigv4.any_request import Signer
 from keystead.core.text import to_utf8
 from keystead.errors import FormatError, NotFoundError, OperatorError, ServiceError, UnreachableError, UsageError
 from keystead.host import system, terminal
+from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
 
 _VARIABLES: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
 _AT_ONCE: Final = 8
 """Objects that are worked on at the same time."""
-_TIMEOUT: Final = 60.0
+_HTTP: Final = HttpClient(timeout_seconds=60.0, max_response_bytes=16 * 1024 * 1024)
+"""The largest response, a page of 1,000 versions with the longest keys in URL encoding, has under 4 MiB."""
 _ATTEMPTS: Final = 6
 _FIRST_WAIT: Final = 0.2
-_BUSY: Final = 500
-"""Status from which another attempt may help."""
-_FAILED: Final = 300
-_MISSING: Final = 404
+_MAX_RETRY_DELAY_SECONDS: Final = 3.2
 _SAFE: Final = "-_.~"
 
 
@@ -73,11 +73,11 @@ class StorageClient:
 
         Raises UnreachableError.
         """
-        wait = _FIRST_WAIT
+        backoff = Backoff(_FIRST_WAIT, _MAX_RETRY_DELAY_SECONDS)
         for attempt in range(1, _ATTEMPTS + 1):
             try:
                 status, body = self._once(method, path, query, headers)
-            except (OSError, http.client.HTTPException) as error:
+            except REQUEST_ERRORS as error:
                 self._threads.__dict__.clear()
                 if attempt == _ATTEMPTS:
                     raise UnreachableError(
@@ -85,21 +85,18 @@ class StorageClient:
                         "check AWS_ENDPOINT_URL_S3, and start the command again: it continues",
                     ) from None
             else:
-                if status < _BUSY or attempt == _ATTEMPTS:
+                if status < HTTPStatus.INTERNAL_SERVER_ERROR or attempt == _ATTEMPTS:
                     return status, body
-            time.sleep(wait)
-            wait *= 2
+            time.sleep(backoff.next_delay())
         raise AssertionError
 
     def _once(self, method: str, path: str, query: str, headers: Mapping[str, str]) -> tuple[int, bytes]:
         if not hasattr(self._threads, "signer"):
-            kind = http.client.HTTPSConnection if self._url.scheme == "https" else http.client.HTTPConnection
-            self._threads.connection = kind(self._url.netloc, timeout=_TIMEOUT)
+            self._threads.connection = _HTTP.create_connection(self._url.scheme, self._url.netloc)
             self._threads.signer = Signer(self._access_key_id, self._secret, self._region)
         given = {**self._headers, **headers}
         signed = self._threads.signer.signed(method, path.encode(), query.encode(), given, self._clock.now())
-        self._threads.connection.request(method, f"{path}?{query}", headers=signed)
-        response = self._threads.connection.getresponse()
+        response = _HTTP.send(self._threads.connection, method, f"{path}?{query}", None, signed)
         return response.status, response.read()
 
 
@@ -170,9 +167,9 @@ def _pages(client: StorageClient, position: RewrapProgress) -> Iterator[tuple[li
         }
         query = "&".join(f"{name}={quote(value, _SAFE)}" for name, value in asked.items())
         status, body = client.request("GET", f"/{position.bucket}", query, {})
-        if status >= _FAILED:
+        if status >= HTTPStatus.MULTIPLE_CHOICES:
             problem = _problem(body)
-            if status == _MISSING:
+            if status == HTTPStatus.NOT_FOUND:
                 raise NotFoundError(f"{position.bucket}: {problem}", "see aws s3 ls")
             raise OperatorError(f"cannot list {position.bucket}: {problem}", "check your credentials and permissions")
         page = parse_document(body)
@@ -197,7 +194,7 @@ def _rewrapped(client: StorageClient, bucket: str, key_id: str, key: str, versio
     # A version that was deleted meanwhile needs no key. But one wrong 404 must not leave a live one under the old key.
     for _ in range(2):
         status, body = client.request("POST", path, query, {KEY: key_id} if key_id else {})
-        problem = "" if status < _FAILED else _problem(body)
+        problem = "" if status < HTTPStatus.MULTIPLE_CHOICES else _problem(body)
         if not problem.startswith(("NoSuchKey:", "NoSuchVersion:")):
             return problem
     return ""

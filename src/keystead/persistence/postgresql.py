@@ -18,6 +18,7 @@ from urllib.parse import parse_qs, urlencode, urlsplit
 
 import asyncpg
 
+from keystead.core.backoff import Backoff
 from keystead.errors import OperatorError, RepositoryUnavailable
 from keystead.persistence import database, schema, service_users
 from keystead.persistence.grouped_writes import GroupedWrites
@@ -134,17 +135,17 @@ class PostgresqlDatabase(database.Database):
     async def _repeated(self, attempt: Callable[[Connection], Awaitable[T]]) -> T:
         """Return the result of an attempt over any connection. Passing failures are repeated for ``PATIENCE``."""
         loop = asyncio.get_running_loop()
-        until, pause = loop.time() + PATIENCE, FIRST_PAUSE
+        until, backoff = loop.time() + PATIENCE, Backoff(FIRST_PAUSE, LONGEST_PAUSE)
         while True:
             try:
                 return await self._attempted(attempt)
             except _PASSING as error:
-                if loop.time() + pause > until:
+                delay = backoff.next_delay()
+                if loop.time() + delay > until:
                     raise unavailable(error) from None
             except asyncpg.PostgresError as error:
                 raise unavailable(error) from None
-            await asyncio.sleep(pause)
-            pause = min(2 * pause, LONGEST_PAUSE)
+            await asyncio.sleep(delay)
 
     async def _attempted(self, attempt: Callable[[Connection], Awaitable[T]]) -> T:
         pool = await self._opened()

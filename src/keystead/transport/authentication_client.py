@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from keystead.core import metrics
+from keystead.core.backoff import Backoff
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
 from keystead.core.protocols.authentication import (
     Authenticated,
@@ -58,7 +59,6 @@ _TICKS_PER_PROBE: Final = 4
 """Checks after which idle services are sent an empty batch, if there are several."""
 _CONNECT_TIMEOUT: Final = 1.0
 """Seconds in which a service must send its challenge."""
-_FIRST_WAIT: Final = 0.02
 _LONGEST_WAIT: Final = 0.1
 """Seconds between attempts to connect. Short, so that a restarted service is found soon."""
 _LONGEST_REMOTE_WAIT: Final = 1.0
@@ -231,8 +231,7 @@ class AuthenticationClient:
 
     async def _keep_connected(self, address: str) -> None:
         """Connect to a service again and again."""
-        longest = _LONGEST_WAIT if address == self._addresses[0] else _LONGEST_REMOTE_WAIT
-        wait = _FIRST_WAIT
+        backoff = Backoff(max_seconds=_LONGEST_WAIT if address == self._addresses[0] else _LONGEST_REMOTE_WAIT)
         while True:
             service = _Service(self, address)
             try:
@@ -240,14 +239,13 @@ class AuthenticationClient:
                     await self._network.connect(address, service)
                     await service.challenged.wait()
                 if not service.ended.is_set():
-                    wait = _FIRST_WAIT
+                    backoff.reset()
                 await service.ended.wait()
             except (PeerUnavailable, TimeoutError):
                 pass
             finally:
                 service.close()
-            await asyncio.sleep(wait)
-            wait = min(wait * 2, longest)
+            await asyncio.sleep(backoff.next_delay())
 
     def _choose(self) -> None:
         """Use the first service that can vouch in all regions, or else the first one that is connected."""

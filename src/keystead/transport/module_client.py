@@ -5,13 +5,13 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final, Protocol
 
+from keystead.core.backoff import Backoff
 from keystead.core.format_level import FRESH, nonce_with_level
 from keystead.core.ports import Network, Randomness
 from keystead.core.protocols.module_session.handshake import Session
 from keystead.core.protocols.module_session.messages import Answer, Greeting, Request
 from keystead.errors import NotAMember, PeerUnavailable, Refusal, WrongDomain
 from keystead.identifiers import DomainId
-from keystead.transport.backoff import Backoff
 from keystead.transport.module_connection import ModuleConnection
 
 CONNECT_TIMEOUT: Final = 1.0
@@ -67,7 +67,7 @@ class ModuleClient:
         self._randomness = randomness
         self._owner = owner
         self._deadline = deadline
-        self._backoff = Backoff(randomness)
+        self._backoff = Backoff(jitter=randomness)
         self._current: ModuleConnection | None = None
         self._wanted = asyncio.Event()
         self._connected = asyncio.Event()
@@ -97,7 +97,7 @@ class ModuleClient:
                         self._backoff.reset()
                         continue
                 self._wanted.set()
-                await asyncio.sleep(self._backoff.next())
+                await asyncio.sleep(self._backoff.next_delay())
         finally:
             if self._current is not None:
                 self._current.close()

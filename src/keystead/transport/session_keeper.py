@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
+from keystead.core.backoff import Backoff
 from keystead.core.domain.state import DomainState
 from keystead.core.ports import Clock, Randomness
 from keystead.core.protocols.module_session.handshake import Session, offer
@@ -14,7 +15,6 @@ from keystead.errors import KeysteadError, PeerUnavailable, Refusal
 from keystead.identifiers import DomainId, OperatorId
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.openssh import OperatorKey
-from keystead.transport.backoff import Backoff
 from keystead.transport.module_client import ModuleClient
 
 CHECK_INTERVAL: Final = 1.0
@@ -81,12 +81,12 @@ class SessionKeeper:
 
     async def run(self, clients: Iterable[ModuleClient]) -> None:
         """Keep a session until cancelled, negotiated over any of the clients."""
-        backoff = Backoff(self._randomness)
+        backoff = Backoff(jitter=self._randomness)
         while True:
             try:
                 session = await self._negotiated(clients)
             except (PeerUnavailable, Refusal):
-                await asyncio.sleep(backoff.next())
+                await asyncio.sleep(backoff.next_delay())
                 continue
             self._session = session
             self._discarded.clear()
@@ -94,7 +94,7 @@ class SessionKeeper:
             if await self._wait_until_due(session):
                 backoff.reset()
             else:
-                await asyncio.sleep(backoff.next())
+                await asyncio.sleep(backoff.next_delay())
 
     async def _negotiated(self, clients: Iterable[ModuleClient]) -> Session:
         """Return a session from the first module that grants one; raises the error of the last."""

@@ -5,17 +5,15 @@ read; redirects are not followed.
 """
 
 import asyncio
-import http.client
 import ipaddress
-import ssl
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias
 from urllib.parse import SplitResult, urlsplit
 
+from keystead.core.backoff import Backoff
 from keystead.core.ports import Randomness
 from keystead.errors import FormatError, PeerUnavailable
-from keystead.transport.backoff import Backoff
-from keystead.transport.http_answer import answer
+from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
 
 MAX_WAITING: Final = 64
 """Limit for the queue; further notifications are dropped, which is logged."""
@@ -52,20 +50,9 @@ async def post(url: SplitResult, body: bytes) -> int:
 
 
 def _post(url: SplitResult, body: bytes, monotonic: Callable[[], float]) -> int:
-    host = url.hostname or ""
-    if url.scheme == "https":
-        context = ssl.create_default_context()
-        connection: http.client.HTTPConnection = http.client.HTTPSConnection(
-            host, url.port, timeout=TIMEOUT, context=context
-        )
-    else:
-        connection = http.client.HTTPConnection(host, url.port, timeout=TIMEOUT)
-    try:
-        target = (url.path or "/") + (f"?{url.query}" if url.query else "")
-        connection.request("POST", target, body, {"Content-Type": "application/json", "User-Agent": "keystead"})
-        return answer(connection, monotonic).status
-    finally:
-        connection.close()
+    headers = {"Content-Type": "application/json", "User-Agent": "keystead"}
+    with HttpClient(TIMEOUT, deadline_clock=monotonic).request("POST", url.geturl(), body, headers) as response:
+        return response.status
 
 
 class Webhook:
@@ -92,11 +79,11 @@ class Webhook:
             await self._deliver(await self._waiting.get())
 
     async def _deliver(self, body: bytes) -> None:
-        backoff = Backoff(self._randomness, FIRST_PAUSE, LONGEST_PAUSE)
+        backoff = Backoff(FIRST_PAUSE, LONGEST_PAUSE, jitter=self._randomness)
         failure = ""
         for attempt in range(ATTEMPTS):
             if attempt:
-                await asyncio.sleep(backoff.next())
+                await asyncio.sleep(backoff.next_delay())
             try:
                 await self._attempt(body)
             except PeerUnavailable as error:
@@ -108,7 +95,7 @@ class Webhook:
     async def _attempt(self, body: bytes) -> None:
         try:
             status = await self._post(self._url, body)
-        except (OSError, http.client.HTTPException) as error:
+        except REQUEST_ERRORS as error:
             raise PeerUnavailable(f"it cannot be posted: {type(error).__name__}") from None
         if status not in _SUCCESS:
             raise PeerUnavailable(f"the receiver answered with status {status}")

@@ -4,11 +4,11 @@ import asyncio
 
 import pytest
 
+from keystead.core.backoff import MAX_RECONNECT_DELAY_SECONDS, Backoff
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols.module_session.connection import SessionOwner
 from keystead.core.protocols.module_session.messages import Identify, Negotiate
 from keystead.errors import FormatError, PeerUnavailable
-from keystead.transport.backoff import LONGEST, Backoff
 from keystead.transport.module_client import CALL_DEADLINE, CONNECT_TIMEOUT, ModuleClient
 from keystead.transport.session_keeper import GRACE
 from tests.simulators.session_modules import echo
@@ -159,15 +159,22 @@ def test_clients_stay_with_connections_that_are_cut_again_and_again() -> None:
 
 
 def test_backoff_doubles_to_its_limit_with_jitter_and_starts_again() -> None:
-    """Each wait is between half and all of a length that doubles up to LONGEST."""
-    backoff = Backoff(SeededRandomness(1, "backoff"))
-    waits = [backoff.next() for _ in range(10)]
+    """Each wait is between half and all of a length that doubles up to the maximum."""
+    backoff = Backoff(jitter=SeededRandomness(1, "backoff"))
+    waits = [backoff.next_delay() for _ in range(10)]
     for number, wait in enumerate(waits):
-        longest = min(0.02 * 2**number, LONGEST)
+        longest = min(0.02 * 2**number, MAX_RECONNECT_DELAY_SECONDS)
         assert longest / 2 <= wait < longest
     assert len(set(waits[5:])) > 1
     backoff.reset()
-    assert backoff.next() < 0.02
+    assert backoff.next_delay() < 0.02
+
+
+def test_backoff_starts_over_after_a_stable_attempt_and_accepts_another_maximum() -> None:
+    backoff = Backoff(1, 4, stable_seconds=10)
+    assert [backoff.next_delay(10) for _ in range(4)] == [1, 2, 4, 4]
+    assert [backoff.next_delay(0, 20) for _ in range(3)] == [8, 16, 20]
+    assert [backoff.next_delay(uptime) for uptime in (0, 11, 0)] == [4, 1, 2]
 
 
 def test_a_fleet_without_modules_fails_clearly() -> None:

@@ -5,11 +5,10 @@ import ssl
 from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Final, NamedTuple
-from urllib.error import HTTPError
 from urllib.parse import urlencode, urlsplit
-from urllib.request import HTTPRedirectHandler, HTTPSHandler, OpenerDirector, Request, build_opener
 
 from keystead.errors import ForbiddenError, UnreachableError
+from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
 
 _PATIENCE: Final = 30
 """Seconds that a server has for its answer."""
@@ -25,11 +24,6 @@ class Answer(NamedTuple):
     body: bytes
 
 
-class _NoRedirects(HTTPRedirectHandler):
-    def redirect_request(self, *_: object) -> None:
-        """Follow none: whoever is named there would get the tokens."""
-
-
 def require_secure(url: str) -> str:
     """Return the URL; raises ForbiddenError if others on the network could read what is sent there."""
     parts = urlsplit(url)
@@ -40,23 +34,28 @@ def require_secure(url: str) -> str:
 
 def ask(url: str, form: Mapping[str, str] | None = None) -> Answer:
     """Return the answer to a GET, or to a POST if there is a form; raises ForbiddenError, UnreachableError."""
+    require_secure(url)
     body = None if form is None else urlencode(form).encode()
-    request = Request(require_secure(url), body, {"Accept": "application/json"})  # noqa: S310 - only HTTP
+    headers = {"Accept": "application/json"}
+    if form is not None:
+        headers["Content-Type"] = "application/x-www-form-urlencoded"
+    response = send_request(url, body, headers, "check the URL and the network")
+    if HTTPStatus.MULTIPLE_CHOICES <= response.status < HTTPStatus.BAD_REQUEST:
+        raise ForbiddenError(f"{url} redirects elsewhere", "name the URL that it redirects to")
+    return response
+
+
+def send_request(url: str, body: bytes | None, headers: Mapping[str, str], next_step: str) -> Answer:
+    """Send a GET, or a POST if there is a body; raises UnreachableError with ``next_step``.
+
+    Like AWS clients, this honors the proxy variables and trusts the certificate authorities in ``AWS_CA_BUNDLE``.
+    """
+    method, headers = "GET" if body is None else "POST", {"User-Agent": "keystead", **headers}
     try:
-        with opener().open(request, timeout=_PATIENCE) as response:
-            return Answer(response.status, response.read(_LONGEST))
-    except HTTPError as error:
-        with error:
-            if error.code in range(HTTPStatus.MULTIPLE_CHOICES, HTTPStatus.BAD_REQUEST):
-                raise ForbiddenError(f"{url} redirects elsewhere", "name the URL that it redirects to") from None
-            return Answer(error.code, error.read(_LONGEST))
-    except OSError as error:
-        raise UnreachableError(f"{url} does not answer: {error}", "check the URL and the network") from None
-
-
-def opener() -> OpenerDirector:
-    """Return what sends requests, trusts the authorities that AWS clients trust, and follows no redirects."""
-    context = ssl.create_default_context()
-    if bundle := os.environ.get("AWS_CA_BUNDLE"):  # as AWS clients do, for certificates of one's own authority
-        context.load_verify_locations(bundle)
-    return build_opener(HTTPSHandler(context=context), _NoRedirects)
+        tls = ssl.create_default_context()
+        if bundle := os.environ.get("AWS_CA_BUNDLE"):
+            tls.load_verify_locations(bundle)
+        with HttpClient(_PATIENCE, _LONGEST, tls, uses_proxy=True).request(method, url, body, headers) as response:
+            return Answer(response.status, response.read())
+    except REQUEST_ERRORS as error:
+        raise UnreachableError(f"{url} does not answer: {error}", next_step) from None

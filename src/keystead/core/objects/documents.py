@@ -1,10 +1,9 @@
 """The XML documents of Amazon S3."""
 
-from collections.abc import Mapping
-from html import escape
 from typing import Any, Final, TypeAlias
 from xml.etree import ElementTree as ET
 
+from keystead.core.protocols.xml_writer import write_xml
 from keystead.errors import ServiceError
 
 NAMESPACE: Final = "http://s3.amazonaws.com/doc/2006-03-01/"
@@ -15,7 +14,6 @@ _DEEPEST: Final = 32
 """Levels of elements in a document, more than any of Amazon S3 has. To write thousands of them again would fail."""
 NOT_IN_XML: Final = [chr(code) for code in (*range(0x20), 0xFFFE, 0xFFFF) if chr(code) not in "\t\n\r"]
 """Characters that no document can have (XML 1.0, section 2.2)."""
-_QUESTION_MARKS: Final = dict.fromkeys(map(ord, NOT_IN_XML), "?")
 Content: TypeAlias = Any
 """Text, a number, or elements: a mapping or pairs of names and their content."""
 
@@ -53,13 +51,4 @@ def _malformed() -> ServiceError:
 
 def document(root: str, content: Content, namespace: str = NAMESPACE) -> bytes:
     """Return a document with this root element. Characters that XML does not have become question marks."""
-    named = f' xmlns="{namespace}"' if namespace else ""
-    return f"{DECLARATION}<{root}{named}>{_written(content)}</{root}>".encode(errors="replace")
-
-
-def _written(content: Content) -> str:
-    if isinstance(content, str | int):
-        text = str(content).translate(_QUESTION_MARKS)
-        return escape(text, quote=False).replace("\r", "&#13;")  # a parser would make a line feed of it
-    pairs = content.items() if isinstance(content, Mapping) else content
-    return "".join([f"<{name}>{_written(value)}</{name}>" for name, value in pairs])
+    return (DECLARATION + write_xml(root, content, namespace, replacement="?")).encode(errors="replace")

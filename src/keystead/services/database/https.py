@@ -4,12 +4,12 @@ import asyncio
 import ssl
 from contextlib import closing
 from http import HTTPStatus
-from http.client import HTTPException, HTTPSConnection
 from typing import Final, TypeVar
 
 import msgspec
 
 from keystead.errors import PeerUnavailable
+from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
 
 T = TypeVar("T")
 
@@ -28,9 +28,10 @@ class JsonServer:
     def __init__(self, host: str, port: int, trusted: bytes, certificate: str, key: str) -> None:
         """``certificate`` and ``key`` are the files of this host."""
         self._host, self._port = host, port
-        self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self._tls.load_verify_locations(cadata=trusted.decode())
-        self._tls.load_cert_chain(certificate, key)
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        tls.load_verify_locations(cadata=trusted.decode())
+        tls.load_cert_chain(certificate, key)
+        self._http = HttpClient(_PATIENCE, _LONGEST, tls)
 
     async def ask(self, method: str, path: str, kind: type[T], body: object = None) -> T:
         """Return the answer to a request; raises PeerUnavailable."""
@@ -45,14 +46,13 @@ class JsonServer:
             return await asyncio.to_thread(
                 self._send, method, path, None if body is None else msgspec.json.encode(body)
             )
-        except (OSError, HTTPException, UnicodeError) as error:  # a host name can be invalid
+        except (*REQUEST_ERRORS, UnicodeError) as error:  # a host name can be invalid
             raise PeerUnavailable(f"{self._host}:{self._port} does not answer ({type(error).__name__})") from None
 
     def _send(self, method: str, path: str, body: bytes | None) -> bytes:
-        with closing(HTTPSConnection(self._host, self._port, timeout=_PATIENCE, context=self._tls)) as connection:
-            connection.request(method, path, body)
-            response = connection.getresponse()
-            content = response.read(_LONGEST)
+        with closing(self._http.create_connection("https", self._host, self._port)) as connection:
+            response = self._http.send(connection, method, path, body, {})
+            content = response.read()
         if response.status >= HTTPStatus.MULTIPLE_CHOICES:
             raise PeerUnavailable(f"{path} was refused: {content[:_SHOWN].decode(errors='replace')}")
         return content

@@ -1,6 +1,5 @@
 """Asks issuers for their keys (OpenID Connect Discovery 1.0, section 4)."""
 
-import http.client
 import ssl
 from collections.abc import Callable, Collection
 from http import HTTPStatus
@@ -10,7 +9,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from keystead.errors import PeerUnavailable
-from keystead.transport.http_answer import answer
+from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
 
 TIMEOUT: Final = 2.0
 """Seconds to connect, and again to answer."""
@@ -32,8 +31,7 @@ class Issuers:
     def __init__(self, hosts: Collection[str], tls: ssl.SSLContext, monotonic: Callable[[], float]) -> None:
         """``hosts`` has names, with a port if it is not 443."""
         self._hosts = frozenset(map(str.lower, hosts))
-        self._tls = tls
-        self._monotonic = monotonic
+        self._http = HttpClient(TIMEOUT, _LONGEST, tls, deadline_clock=monotonic)
 
     def key_set(self, issuer: str) -> bytes:
         """Return the document with an issuer's keys, unread; raises PeerUnavailable."""
@@ -53,15 +51,9 @@ class Issuers:
             host = parts.netloc.lower()
             if parts.scheme != "https" or host not in self._hosts:
                 raise PeerUnavailable(f"{url} is not at a host in hosts")
-            connection = http.client.HTTPSConnection(host, timeout=TIMEOUT, context=self._tls)
-            try:
-                target = parts.path + (f"?{parts.query}" if parts.query else "")
-                connection.request("GET", target or "/", headers={"Accept": "application/json"})
-                response = answer(connection, self._monotonic, _LONGEST)
+            with self._http.request("GET", url, None, {"Accept": "application/json"}) as response:
                 if response.status != HTTPStatus.OK:
                     raise PeerUnavailable(f"{url} answers with status {response.status}")
                 return response.read()
-            finally:
-                connection.close()
-        except (OSError, http.client.HTTPException, ValueError) as error:
+        except (*REQUEST_ERRORS, ValueError) as error:
             raise PeerUnavailable(f"{url} cannot be read: {type(error).__name__}: {error}") from None

@@ -24,7 +24,7 @@ from keystead.core.protocols.key_store_requests import KeyStoreRequest
 from keystead.core.tokens.ciphertext_blob import OuterLayer
 from keystead.errors import FormatError, ServiceError
 from keystead.services.key_stores.ports import KeyStoreBacking
-from keystead.transport.http_answer import answer
+from keystead.transport.http.client import HttpClient
 
 T = TypeVar("T")
 
@@ -75,6 +75,7 @@ class Proxies(KeyStoreBacking):
         self._tls = tls
         self._timeout = timeout
         self._clock = clock
+        self._http = HttpClient(timeout, deadline_clock=clock.monotonic)
         self._idle: defaultdict[str, list[ProxyConnection]] = defaultdict(list)
 
     async def reach(self, store: KeyStore, request: KeyStoreRequest) -> None:
@@ -196,8 +197,7 @@ class Proxies(KeyStoreBacking):
 
     def _exchange(self, endpoint: str, connection: ProxyConnection, sent: xks_proxy.ProxyRequest) -> tuple[int, bytes]:
         try:
-            connection.request("POST", sent.path, sent.body, sent.headers)
-            response = answer(connection, self._clock.monotonic)
+            response = self._http.send(connection, "POST", sent.path, sent.body, sent.headers)
             status, body = response.status, response.read()
         except BaseException:
             connection.close()

@@ -5,6 +5,7 @@ import ssl
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, NamedTuple
 
+from keystead.core.backoff import Backoff
 from keystead.core.ports import Randomness
 from keystead.core.protocols import links
 from keystead.errors import PeerUnavailable, Refusal
@@ -12,7 +13,6 @@ from keystead.services.link.documents import DocumentExchange, DomainDocuments, 
 from keystead.services.link.forwarding import End, end_with_silence
 from keystead.services.link.trust import Trust
 from keystead.transport.acceptor import Acceptor
-from keystead.transport.backoff import Backoff
 from keystead.transport.unix import BoundSocket
 
 PATIENCE: Final = 2.0
@@ -70,7 +70,7 @@ class Peer:
     async def exchange_documents(self, documents: DomainDocuments, randomness: Randomness) -> None:
         """Keep an exchange of documents with the other link until cancelled."""
         loop = asyncio.get_running_loop()
-        backoff = Backoff(randomness)
+        backoff = Backoff(jitter=randomness)
         while True:
             begun = loop.time()
             try:
@@ -94,7 +94,7 @@ class Peer:
                     self.connected = False
                 if loop.time() - begun >= STABLE:
                     backoff.reset()
-            await asyncio.sleep(backoff.next())
+            await asyncio.sleep(backoff.next_delay())
 
 
 class RemoteService:

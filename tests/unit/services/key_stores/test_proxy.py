@@ -19,7 +19,7 @@ from keystead.core.protocols.key_store_requests import KeyStoreRequest
 from keystead.core.tokens.ciphertext_blob import OuterLayer
 from keystead.primitives.digest import sha256
 from keystead.services.key_stores.proxy import Proxies
-from keystead.transport.http_answer import LONGEST
+from keystead.transport.http.client import DEFAULT_MAX_RESPONSE_BYTES
 from tests.certificates import for_localhost
 from tests.simulators.operations import REGION
 from tests.simulators.simulated_host import SettableClock
@@ -276,7 +276,7 @@ def test_a_slow_proxy_times_out(tmp_path: Path) -> None:
     "sent",
     [
         b"HTTP/1.1 100 Continue\r\n\r\n" * 2000,
-        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n-1\r\n" + bytes(LONGEST),
+        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n-1\r\n" + bytes(DEFAULT_MAX_RESPONSE_BYTES),
         b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n-5\r\n",
     ],
     ids=["endless headers", "an endless body", "a negative length"],

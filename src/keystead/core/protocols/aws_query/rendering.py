@@ -1,14 +1,14 @@
 """Renders answers and errors as XML, and translates the names of errors."""
 
 from collections.abc import Mapping, Sequence
-from html import escape
+from http import HTTPStatus
 from types import MappingProxyType
 from typing import Final, TypeAlias
 
-from keystead.core.protocols.aws_query.decoding import UNPRINTABLE, VERSIONS
+from keystead.core.protocols.aws_query.decoding import VERSIONS
+from keystead.core.protocols.xml_writer import write_xml
 
 CONTENT_TYPE: Final = "text/xml"
-_SERVER_ERROR: Final = 500
 _NAMES: Final = MappingProxyType(
     {
         "AccessDeniedException": "AccessDenied",
@@ -87,25 +87,16 @@ def caller_error_name(code: str) -> str:
 
 def status_of(name: str) -> int:
     """Return the HTTP status of an error, by its name in this protocol."""
-    return _STATUSES.get(name, _SERVER_ERROR)
+    return _STATUSES.get(name, HTTPStatus.INTERNAL_SERVER_ERROR.value)
 
 
 def error_body(service: str, name: str, message: str | None, request_id: str) -> bytes:
     """Return the body of an error, by its name in this protocol."""
-    fault = "Sender" if status_of(name) < _SERVER_ERROR else "Receiver"
+    fault = "Sender" if status_of(name) < HTTPStatus.INTERNAL_SERVER_ERROR else "Receiver"
     error = {"Type": fault, "Code": name, "Message": message or ""}
     return _document(service, "ErrorResponse", {"Error": error, "RequestId": request_id})
 
 
 def _document(service: str, name: str, content: Content) -> bytes:
     namespace = f"https://{service}.amazonaws.com/doc/{VERSIONS[service]}/"
-    return f'<{name} xmlns="{namespace}">{_xml(content)}</{name}>'.encode()
-
-
-def _xml(content: Content) -> str:
-    if isinstance(content, str):
-        printable = UNPRINTABLE.sub("\ufffd", content)  # errors quote what strangers wrote in tokens
-        return escape(printable, quote=False).replace("\r", "&#13;")  # which parsers would replace by a line feed
-    if isinstance(content, Mapping):
-        return "".join([f"<{name}>{_xml(part)}</{name}>" for name, part in content.items()])
-    return "".join([f"<member>{_xml(part)}</member>" for part in content])
+    return write_xml(name, content, namespace, replacement="\ufffd", item_name="member").encode()

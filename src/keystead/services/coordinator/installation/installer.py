@@ -8,13 +8,13 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
+from keystead.core.backoff import Backoff
 from keystead.core.domain.installation import ChainPosition
 from keystead.core.ports import Clock, Network, Randomness
 from keystead.core.protocols.module_session import messages
 from keystead.errors import FormatError, PeerUnavailable, Refusal, RepositoryError, WrongDomain, WrongPredecessor
 from keystead.services.coordinator.installation.coordinator import Coordinator, Reporter
 from keystead.services.coordinator.installation.ledger import Delivery
-from keystead.transport.backoff import Backoff
 from keystead.transport.module_connection import ModuleConnection
 
 PATIENCE: Final = 1.0
@@ -54,7 +54,7 @@ class Installer:
         self._network = network
         self._clock = clock
         self._report = report
-        self._backoff = Backoff(randomness)
+        self._backoff = Backoff(jitter=randomness)
         self._wake = asyncio.Event()
 
     async def run(self) -> None:
@@ -63,7 +63,7 @@ class Installer:
         try:
             while True:
                 await self._run_once()
-                pause = self._backoff.next()
+                pause = self._backoff.next_delay()
                 self.retry = self._clock.now() + round(pause * 1000)
                 await asyncio.sleep(pause)
         finally:
