@@ -1,6 +1,7 @@
-"""Has the modules execute proven requests for keys, for the services that clients speak to.
+"""Executes authenticated KMS requests on the security modules, on behalf of the client-facing services.
 
-A request is *admitted* if it is valid and within its account's quotas, *located* with the sealed records that it needs,
-and *executed* once a module has answered it and its changes are durable. Each step returns a type of its own. Where the
-request comes from, and how its client learns the outcome, is the service's part.
+A request passes three stages, and each returns its own type. ``admission`` validates it and checks the account's quotas
+(``AdmittedRequest``). ``location`` loads the sealed key records that it needs (``LocatedRequest``). ``execution`` sends
+it to a module and stores its changes durably (``ExecutedRequest``). The calling service receives the request and sends
+the response.
 """

@@ -1,4 +1,4 @@
-"""First step: the body of a proven request is valid, and its account is within its quotas."""
+"""First stage: validate the body of an authenticated request, and enforce its account's request quotas."""
 
 from collections.abc import Mapping
 
@@ -17,30 +17,30 @@ from keystead.key_requests.ports import Counted, RequestCounts
 
 
 class Admitted(msgspec.Struct, frozen=True, gc=False):
-    """A proven, valid request that is within its account's quotas."""
+    """An authenticated, valid request that is within its account's quotas."""
 
     operation: Operation
     body: bytes
-    """The bytes whose digest the proof has."""
+    """The raw body. The proof contains its digest."""
     request: Shape
     """The decoded body."""
     authenticated: AuthenticatedRequest
-    """Whose request it is, with the proof for the modules."""
+    """The caller's identity, with the proof for the modules."""
     digest: bytes = b""
     """The body's SHA-256, if it is known."""
     replication_message: bytes = b""
-    """From the modules of the other region that the request concerns; empty before they have answered."""
+    """For a cross-region request, the message from the other region's modules; empty until they have responded."""
 
 
 class OwnCounts(RequestCounts):
-    """Counts of one process that shares its quotas with no other."""
+    """Request counts of a single process that shares its quotas with no other process."""
 
     def __init__(self) -> None:
-        """Start without requests."""
+        """Start with no requests counted."""
         self._due: dict[Counted, float] = {}
 
     def spend(self, counted: Counted, now: float, rate: float) -> bool:
-        """Count a request; return False, and count nothing, if that exceeds the rate."""
+        """Count a request, or return False without counting it if that would exceed ``rate``."""
         due = spend(self._due.get(counted, 0.0), now, rate)
         if due is None:
             return False
@@ -52,7 +52,7 @@ class Admission:
     """Enforces the request quotas of each account and region. Owned by one event loop."""
 
     def __init__(self, clock: Clock, rates: Mapping[str, float] = QUOTAS, counts: RequestCounts | None = None) -> None:
-        """Allow ``rates`` requests a second, by quota; ``counts`` has those of all who share the quotas."""
+        """``rates`` maps each quota to requests per second. Pass ``counts`` to share quotas with other processes."""
         self._clock = clock
         self._rates = rates
         self._counts = OwnCounts() if counts is None else counts
@@ -60,10 +60,10 @@ class Admission:
     def admit(
         self, operation: Operation, body: bytes, authenticated: AuthenticatedRequest, digest: bytes = b""
     ) -> Admitted:
-        """Return the decoded request, and count it, whether or not it fails later.
+        """Decode a request and count it against its quota, even if it fails later.
 
         Raises:
-            ServiceError: the body is invalid, or ThrottlingException if the quota is exceeded; neither is counted.
+            ServiceError: the body is invalid, or the quota is exceeded (ThrottlingException). Neither case is counted.
         """
         request = decode(operation.name, body)
         if operation.takes_default_key:
@@ -73,12 +73,12 @@ class Admission:
         return Admitted(operation, body, request, authenticated, digest)
 
     def admits_change(self, admitted: Admitted, change: Change) -> bool:
-        """Whether the account may make this change now. A new key counts as a CreateKey, whatever request makes it."""
+        """Return whether the quotas allow this change now. Any request that creates a key counts as a CreateKey."""
         is_counted = admitted.operation.counts_against(admitted.request) == CREATE_KEY
         makes_key = any(not key.replaces for key in change.keys)
         return is_counted or not makes_key or self._is_within(admitted.authenticated, CREATE_KEY)
 
     def _is_within(self, authenticated: AuthenticatedRequest, quota: str, size: int = 1) -> bool:
-        """Count a request as ``size`` requests; return False, and count nothing, if that exceeds the quota."""
+        """Count a request as ``size`` requests, or return False without counting it if that exceeds the quota."""
         counted = (authenticated.account, authenticated.region, quota)
         return self._counts.spend(counted, self._clock.monotonic(), self._rates[quota] / size)

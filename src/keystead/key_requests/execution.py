@@ -1,4 +1,4 @@
-"""Third step: a module has executed the request, and its changes are durable."""
+"""Third stage: have a module execute the request, and store its changes durably."""
 
 import asyncio
 from collections import Counter
@@ -26,45 +26,47 @@ from keystead.key_requests.records_cache import RecordsCache
 from keystead.transport.replies import in_task
 
 MAX_ATTEMPTS: Final = 8
-"""Attempts to make a change while concurrent changes of the same key win."""
+"""Attempts to make a change that keeps conflicting with concurrent changes to the same key."""
 NOT_READY_DELAYS: Final = (0.05, 0.1, 0.2, *(0.4,) * 49)
-"""Seconds between attempts while a module prepares something; after twenty in all the request is throttled.
+"""Delays between retries while a module prepares something, such as an RSA key.
 
-A proof is valid for longer."""
+After 20 seconds in total, the request is throttled. Its proof stays valid for longer than that.
+"""
 MAX_WAITING: Final = 16
-"""Requests of one account that may wait for a module to be ready; further ones are throttled."""
+"""Requests that may wait for a module to become ready; further ones are throttled."""
 LAST_USE_WITHIN: Final = 1.0
-"""Seconds for which a request waits until its use is written, if the database has standbys.
+"""How long a request waits for the key's last-use time to be written, if the database has standbys.
 
-The primary may be lost, or wait for a standby that is."""
+The write can hang because the primary is down, or is waiting for a standby that is down.
+"""
 REVOKING_OPERATIONS: Final = frozenset({"DisableKey", "RetireGrant", "RevokeGrant"})
-"""Operations that only take access away, and so work even while the database lacks changes."""
+"""Operations that only remove access, and are therefore allowed even after the database has lost changes."""
 _STEP: Final = 0.004
-"""Seconds by which the longest backoff grows with each attempt."""
+"""Each conflicting attempt adds this much to the maximum delay before the next one."""
 _BYTE: Final = 256
 
 
 class KeyStoreRequests:
-    """Lets modules use custom key stores, which they cannot reach themselves. Stateless."""
+    """Relays requests from modules to custom key stores, which modules cannot reach themselves. Stateless."""
 
     def __init__(self, modules: Modules, key_stores: KeyStoreService) -> None:
-        """Submit items to ``modules``, and send their key-store requests to ``key_stores``."""
+        """Submit items to ``modules``, and send the resulting key store requests to ``key_stores``."""
         self._modules = modules
         self._key_stores = key_stores
 
         self.submit = modules.submit
-        """Returns the first outcome of an item; ``complete`` handles one with a key-store request."""
+        """Returns an item's first outcome. If that contains a key store request, pass it to ``complete``."""
         self.announce = modules.announce
 
     async def complete(self, item: Item, voucher: bytes, outcome: Outcome) -> Outcome:
-        """Send each key-store request, submit the item again with the answer, and return the last outcome.
+        """Send each key store request, resubmit the item with the response, and return the final outcome.
 
         Raises PeerUnavailable.
         """
         await in_task()
         while outcome.key_store_request:
             if len(item.answers) == work.MAX_KEY_STORE_REQUESTS:
-                raise errors.PeerUnavailable("a module does not stop making key-store requests")
+                raise errors.PeerUnavailable("a module made too many key store requests for one item")
             answer = await self._key_stores.send_request(outcome.key_store_request)
             item = structs.replace(item, answers=(*item.answers, answer))
             outcome = await self._modules.submit(item, voucher)
@@ -72,13 +74,13 @@ class KeyStoreRequests:
 
 
 class Executed(msgspec.Struct, frozen=True, gc=False):
-    """A request that a module executed or refused."""
+    """A request that a module has executed or rejected."""
 
     outcome: Outcome
 
 
 class _BatchResults(msgspec.Struct, rename="pascal", omit_defaults=True, kw_only=True):
-    """The answer to a batch, or a part of it, whose results are not decoded."""
+    """The response to all or part of a batch operation, with the individual results left encoded."""
 
     key_id: str | None = None
     items: list[msgspec.Raw]
@@ -90,9 +92,9 @@ _batch_results: Final = msgspec.json.Decoder(_BatchResults)
 class Execution:
     """Executes requests in one region. Owned by one event loop.
 
-    A requested change is durable before the client is answered. The time of a key's last use
-    (``core.operations.lifecycle.last_usage``) is written before the answer too, but a request neither fails nor is
-    repeated because that could not be written.
+    A requested change is durable before the client gets its response. A key's last-use time
+    (``core.operations.lifecycle.last_usage``) is also written before the response, but a failure to write it neither
+    fails nor retries the request.
     """
 
     def __init__(
@@ -106,9 +108,9 @@ class Execution:
         written: Callable[[Change], Awaitable[None]] | None = None,
         waiting: Counter[AccountId] | None = None,
     ) -> None:
-        """Await ``written``, if given, after each change and before the client is answered.
+        """``on_written``, if given, is awaited after each change and before the client gets its response.
 
-        ``waiting`` has the number of requests of each account that wait for a module, if others count them too.
+        ``waiting`` counts each account's requests that wait for a module; pass it to share the count between executors.
         """
         self._records = records
         self._cache = cache
@@ -119,33 +121,33 @@ class Execution:
         self._written = written
         self._waiting: Counter[AccountId] = Counter() if waiting is None else waiting
         self._overdue: set[asyncio.Task[None]] = set()
-        """Writes of last uses that nobody waits for any more. No further one begins meanwhile."""
+        """Last-use writes that timed out and are still running. No new one starts until they finish."""
 
     def wrapped(self, wrap: Callable[[Any], Any]) -> "Execution":
-        """Return one whose parts are what ``wrap`` makes of these; both count waiting requests together."""
+        """Return a copy with ``wrap`` applied to the locator, modules and writer. Both share the waiting counts."""
         records, modules, writer = map(wrap, (self._records, self._modules, self._writer))
         return Execution(
             records, self._cache, modules, writer, self._admission, self._randomness, self._written, self._waiting
         )
 
     async def execute(self, admitted: Admitted, done: int = 0) -> Executed:
-        """Return the outcome of a request, once its changes are durable.
+        """Return the outcome of a request once its changes are durable.
 
-        Of a batch of which ``done`` items are done, return the next part. Without that, return the whole batch.
+        For a batch operation, return the whole batch, or only its next part if ``done`` items are already done.
 
-        A module computes a key's next state from the record that comes with the request. If that is no longer the
-        stored one, the change is not written, and the request is repeated with the stored record. It is also repeated
-        if an outdated cached record may have caused a refusal.
+        A module computes a key's next state from the record sent with the request. If the stored record has changed
+        since, the change is not written, and the request is retried with the stored record. It is also retried if a
+        stale cached record may have caused a rejection.
 
         Raises:
-            ServiceError: as ``RecordLocator.locate`` raises it, AlreadyExistsException for a name that is taken,
-                LimitExceededException if the account has too many keys, ThrottlingException if concurrent changes of
-                the key keep winning, if the account makes keys too fast, or if no module is ready in time.
-            RepositoryError, RecordError: as ``RecordLocator.locate`` and ``KeyWriter.apply`` raise them.
-            PeerUnavailable: no module answered.
+            ServiceError: any that ``RecordLocator.locate`` raises; AlreadyExistsException if a name is taken;
+                LimitExceededException if the account has too many keys; ThrottlingException if the change keeps
+                conflicting with others, the account creates keys too fast, or no module is ready in time.
+            RepositoryError, RecordError: from ``RecordLocator.locate`` and ``KeyWriter.apply``.
+            PeerUnavailable: no module responded.
         """
         voucher = admitted.authenticated.voucher
-        # Changes start from the stored record, since one computed from an outdated record could not be written.
+        # Changes bypass the cache, because a change computed from a stale record could not be written.
         located = None if admitted.operation.has_extra_stages else self._records.locate_cached(admitted)
         for attempt in range(MAX_ATTEMPTS):
             if located is None:
@@ -168,10 +170,12 @@ class Execution:
             if outcome.change is not None:
                 await self._back_off(attempt)
             located = None
-        raise errors.ServiceError("ThrottlingException", "Too many requests change the key or make keys at once.")
+        raise errors.ServiceError(
+            "ThrottlingException", "Too many concurrent requests are changing this key or creating keys."
+        )
 
     async def _finish_batch(self, admitted: Admitted, outcome: Outcome) -> Executed:
-        """Have the other parts of a batch done, and return the results of all as one; or the error that ends it."""
+        """Execute the remaining parts of a batch, and return the combined results or the error that ended it."""
         parts = []
         done = 0
         while outcome.code == UNFINISHED:
@@ -205,10 +209,10 @@ class Execution:
                 del self._waiting[account]
 
     async def _write(self, admitted: Admitted, change: Change) -> bool:
-        """Write a change; return whether the client can be answered. Failing to write a last use does not matter."""
+        """Write a change, and return False if the request must be retried. A failed last-use write is ignored."""
         await in_task()
         if admitted.operation.mutates:
-            # Otherwise repeated: by then, another request may have made the key.
+            # If over the quota, retry: by then another request may have created the key.
             is_admitted = self._admission.admits_change(admitted, change)
             return is_admitted and await self._write_change(change, admitted.operation)
         if self._cache.standbys is None:
@@ -218,14 +222,17 @@ class Execution:
         return True
 
     async def _write_last_use_in_time(self, use: Change) -> None:
-        """Wait for ``LAST_USE_WITHIN`` at most. The write goes on: if it were cancelled, more of them would pile up."""
+        """Write a last-use time, but stop waiting for it after ``LAST_USE_WRITE_TIMEOUT_SECONDS``.
+
+        The write is not cancelled, because more writes would then pile up.
+        """
         writing = asyncio.create_task(self._write_last_use(use))
         if (await asyncio.wait((writing,), timeout=LAST_USE_WITHIN))[1]:
             self._overdue.add(writing)
             writing.add_done_callback(self._overdue.discard)
 
     async def _write_last_use(self, use: Change) -> None:
-        """Write the time of a last use. If that fails, the next use is written."""
+        """Write a key's last-use time. If that fails, the key's next use is written instead."""
         try:
             await self._writer.apply(use)
             self._modules.announce([key.head for key in use.keys])
@@ -235,7 +242,7 @@ class Execution:
             self._cache.invalidate(use)
 
     async def _write_change(self, change: Change, operation: Operation) -> bool:
-        """Write a requested change; return False if a concurrent change won."""
+        """Write a requested change; return False if it conflicts with a concurrent change."""
         try:
             await self._writer.apply(change, revokes_access=operation.name in REVOKING_OPERATIONS)
         except (errors.ConflictError, errors.FencedError):
@@ -263,15 +270,15 @@ class Execution:
 
 
 def _remaining(located: Located, done: int) -> Item:
-    """Return the item of a request, or what is left of a batch of which this many items are done."""
+    """Return the request's item, without the first ``done`` entries if it is a batch."""
     return continued(located.item, done) if done else located.item
 
 
 def _is_final(outcome: Outcome, located: Located) -> bool:
-    """Whether an outcome without a change is final, not the result of an outdated record."""
+    """Return whether an outcome without a change is final, rather than possibly caused by a stale record."""
     if outcome.replication_message or outcome.code == UNFINISHED:
         return True
     if outcome.code in work.RETRIED_CODES:
         return False
-    # With an outdated record or alias, the module was right to refuse; the stored ones may be fine.
+    # A module rejects a stale cached record or alias with an internal error, but the stored ones may be valid.
     return located.fresh or not outcome.code or status_of(outcome.code) < INTERNAL_ERROR

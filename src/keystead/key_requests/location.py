@@ -1,4 +1,4 @@
-"""Second step: the sealed records that the operation needs are read, from the cache or the repository."""
+"""Second stage: load the sealed key records that the operation needs, from the cache or the repository."""
 
 import asyncio
 from typing import Final
@@ -17,19 +17,19 @@ from keystead.key_requests.admission import Admitted
 from keystead.key_requests.records_cache import RecordsCache
 
 _AT_ONCE: Final = 1_000
-"""Records that a search reads at once, so that others get their turn between them."""
+"""Records that a search reads per query, so that other requests can run in between."""
 _PAGES: Final = 20
-"""Limit for such pages in one request."""
+"""Queries that one search request may make."""
 _LARGEST: Final = 4 * 1024 * 1024
-"""Bytes of the records that a search finds from which on it stops: they have to fit into a frame."""
+"""A search stops once its matching records exceed this size, because they must fit into one frame."""
 
 
 class Located(msgspec.Struct, frozen=True, gc=False):
-    """A request with all that a module needs to execute it."""
+    """A request together with the key records that a module needs to execute it."""
 
     item: Item
     fresh: bool
-    """Whether all records were read from the repository just now; cached ones may be outdated."""
+    """Whether all records were just read from the repository. Cached records may be stale."""
 
 
 class RecordLocator:
@@ -41,7 +41,7 @@ class RecordLocator:
         self._cache = cache
 
     def locate_cached(self, admitted: Admitted) -> Located | None:
-        """Return the request with cached records, None if one is missing; raises ServiceError as ``locate`` does."""
+        """Return the request with cached records, or None on a cache miss; raises ServiceError like ``locate``."""
         lookup = _lookup(admitted)
         if not isinstance(lookup, Keys | EachKey) or getattr(admitted.request, "grant_tokens", None):
             return None  # a grant token refers to a grant that the cached record may lack
@@ -56,10 +56,10 @@ class RecordLocator:
         return _located(admitted, tuple(keys), (), fresh=not keys)
 
     async def locate(self, admitted: Admitted) -> Located:
-        """Return the request with records that are read from the repository now.
+        """Return the request with records freshly read from the repository.
 
         Raises:
-            ServiceError: a key identifier is malformed, or there is no such key.
+            ServiceError: a key identifier is malformed, or the key does not exist.
             RepositoryUnavailable: the repository cannot be read.
             RecordError: the stored record is damaged.
         """
@@ -81,7 +81,8 @@ class RecordLocator:
         return record
 
     async def _read(self, admitted: Admitted, wanted: Wanted) -> KeyRecord | None:
-        # Never for a change: by an outdated record it may seem to be made already, and then nothing is compared.
+        # Never read from a standby for a change: a stale record could make the change look already applied, and
+        # then no write would detect the conflict.
         may_lag = not admitted.operation.has_extra_stages
         key_id = await self._key_id(wanted.reference, may_lag=may_lag)
         owner = _owner(wanted.reference)
@@ -96,7 +97,7 @@ class RecordLocator:
     async def _page(
         self, page: KeyIfAny | KeysPage | SearchedPage | lookups.AliasesPage | lookups.RetirablePage, proof: bytes
     ) -> tuple[tuple[KeyRecord, ...], tuple[str, ...]]:
-        """Return one record more than fits on the page, so that the module sees whether another page follows."""
+        """Read a page plus one extra record, so that the module can tell whether another page follows."""
         reader = self._reader
         match page:
             case KeyIfAny(reference):
@@ -117,7 +118,7 @@ class RecordLocator:
 
 
 async def search(reader: KeyReader, page: SearchedPage) -> tuple[tuple[KeyRecord, ...], tuple[str, ...]]:
-    """Return records that may match, and where the search stopped unless it came to the end."""
+    """Return the records that may match, and the last key ID examined unless the search reached the end."""
     found: list[KeyRecord] = []
     size, place = 0, page.after
     for _ in range(_PAGES):
@@ -135,7 +136,7 @@ async def search(reader: KeyReader, page: SearchedPage) -> tuple[tuple[KeyRecord
 
 
 def _owner(reference: Reference) -> Owner | None:
-    """Return the owner that an identifier names: a record of another owner would look tampered with to a module."""
+    """Return the owner named in a key identifier. To a module, another owner's record would look tampered with."""
     return (reference.account, reference.region) if isinstance(reference, KeyNamed) else None
 
 

@@ -1,4 +1,4 @@
-"""Ports: the processes that execute requests for keys."""
+"""Interfaces to the services and shared state that key requests depend on."""
 
 from collections.abc import Awaitable, Sequence
 from typing import Protocol, TypeAlias
@@ -8,40 +8,40 @@ from keystead.core.protocols.module_session.work import Item, Outcome
 from keystead.identifiers import AccountId, Region
 
 Counted: TypeAlias = tuple[AccountId, Region, str]
-"""Whose requests are counted, and against which quota."""
+"""The account, region and quota name under which requests are counted."""
 
 
 class Modules(Protocol):
-    """The security modules."""
+    """The security modules of one region."""
 
     def submit(self, item: Item, voucher: bytes, digest: bytes = b"") -> Awaitable[Outcome]:
-        """Return the outcome of this item; raises PeerUnavailable.
+        """Return a module's outcome for this item; raises PeerUnavailable.
 
-        ``digest`` is the SHA-256 of the item's body, if the caller has it.
+        ``digest`` is the SHA-256 of the item's body, if the caller has already computed it.
         """
 
     def announce(self, heads: Sequence[bytes]) -> None:
-        """Send the written metadata records to all modules, so that they refuse older ones from now on."""
+        """Send newly written metadata records to all modules, so that they reject older versions from now on."""
 
 
 class Standbys(Protocol):
-    """The servers of the database that are read while it has no primary. They may lack the newest changes."""
+    """The database's standby servers, which serve reads while there is no primary. They may lack recent changes."""
 
     @property
     def reader(self) -> KeyReader:
-        """Reads from the primary if there is one, and otherwise from a standby."""
+        """A reader that uses the primary if there is one, and otherwise a standby."""
 
     def are_read(self) -> bool:
-        """Return whether the reader's answers are those of a standby now."""
+        """Return whether ``reader`` currently reads from a standby."""
 
 
 class RequestCounts(Protocol):
-    """How often each account has asked, as far as it counts against its quotas."""
+    """Tracks each account's request rate against its quotas."""
 
     def spend(self, counted: Counted, now: float, rate: float) -> bool:
-        """Count a request; return False, and count nothing, if that exceeds the rate.
+        """Count a request, or return False without counting it if that would exceed ``rate``.
 
-        ``now`` is in seconds of a clock that never goes back.
+        ``now`` is a monotonic time in seconds.
         """
 
 
@@ -49,4 +49,4 @@ class KeyStoreService(Protocol):
     """The key store service."""
 
     def send_request(self, request: bytes) -> Awaitable[bytes]:
-        """Return the signed answer to a module's key-store request; raises PeerUnavailable."""
+        """Return the signed response to a module's key store request; raises PeerUnavailable."""

@@ -1,10 +1,10 @@
-"""Caches sealed records for a second, so that requests with frequently used keys do not each read the repository.
+"""Caches sealed key records for one second, so that requests for busy keys do not each read the repository.
 
-No decision rests on a cached record alone: modules refuse outdated ones, and a refusal is repeated with the stored
-record. What any front end of the host writes is not served from a cache any more. Missing keys are not cached, as
-another front end may create them.
+No decision depends on a cached record alone: modules reject stale records, and a rejected request is retried with the
+stored record. A write by any front end on this host invalidates the cached record in all of them. Missing keys are not
+cached, because another front end may create them.
 
-What may be served from the cache may also be read from a standby of the database, while there is no primary.
+Any request that may be served from the cache may also be served from a database standby while there is no primary.
 """
 
 from collections import OrderedDict
@@ -23,31 +23,31 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 MAX_AGE: Final = 1.0
-"""Seconds for which a change by a front end of another host may go unnoticed."""
+"""A change made by a front end on another host may go unnoticed for this long."""
 MAX_ENTRIES: Final = 8192
-"""Limit for records, and for aliases."""
+"""Applies separately to key records and to aliases."""
 
 
 class RecordsCache:
     """Cache in front of the repository. Owned by one event loop."""
 
     def __init__(self, reader: KeyReader, clock: Clock, stamps: SharedStamps, standbys: Standbys | None = None) -> None:
-        """``reader`` serves cache misses; ``stamps`` are those of all who cache and write on this host."""
+        """``reader`` serves cache misses. All processes on this host that cache or write records share ``stamps``."""
         self._reader = reader
         self.standbys = standbys
-        """None if the database has none that may be read."""
+        """None if the database has no standby that may be read."""
         self._clock = clock
         self._stamps = stamps
         self._records: _Recent[KeyId, tuple[Owner | None, KeyRecord]] = _Recent()
         self._aliases: _Recent[AliasNamed, KeyId] = _Recent()
 
     def cached_record(self, key_id: KeyId, owner: Owner | None = None) -> KeyRecord | None:
-        """Return the cached record, None if there is none or if it was not read for this owner."""
+        """Return the cached record, or None if there is none or it was read for a different owner."""
         cached = self._records.get(key_id, self._clock.monotonic(), self._stamps.of(key_id))
         return cached[1] if cached is not None and (owner is None or owner == cached[0]) else None
 
     def cached_alias(self, alias: AliasNamed) -> KeyId | None:
-        """Return the cached key of an alias, or None."""
+        """Return the cached target key of an alias, or None."""
         return self._aliases.get(alias, self._clock.monotonic(), self._stamps.of(alias))
 
     async def record(self, key_id: KeyId, owner: Owner | None = None, *, may_lag: bool = False) -> KeyRecord | None:
@@ -61,7 +61,7 @@ class RecordsCache:
         return record
 
     async def alias(self, alias: AliasNamed, *, may_lag: bool = False) -> KeyId | None:
-        """Read the key of an alias from the repository, and cache it. With ``may_lag`` it may come from a standby."""
+        """Read an alias's target key from the repository, and cache it. With ``may_lag`` a standby may respond."""
         now, stamp = self._clock.monotonic(), self._stamps.of(alias)
         key_id = await self._source(may_lag=may_lag).alias(alias.account, alias.region, alias.alias)
         if key_id is not None:
@@ -71,7 +71,7 @@ class RecordsCache:
         return key_id
 
     def invalidate(self, change: Change) -> None:
-        """Use no more what the change made outdated, nor what reads in progress find."""
+        """Invalidate the keys and aliases in a change, including the results of reads still in progress."""
         for key in change.keys:
             self._stamps.renew(key.key_id)
         for alias in change.aliases:
@@ -81,13 +81,13 @@ class RecordsCache:
         return self.standbys.reader if may_lag and self.standbys is not None else self._reader
 
     def _require_primary(self) -> None:
-        """Raise RepositoryUnavailable if a standby has answered. Clients take it as final that a key does not exist."""
+        """Raise RepositoryUnavailable if the read went to a standby, because clients treat "not found" as final."""
         if self.standbys is not None and self.standbys.are_read():
             raise RepositoryUnavailable("the database has no primary, and its standby does not have the key")
 
 
 class _Recent(Generic[K, V]):
-    """Values in the order of insertion, so that the oldest are evicted first."""
+    """Values in insertion order, so that the oldest are evicted first."""
 
     __slots__ = ("_values",)
 

@@ -1,6 +1,10 @@
-"""Channels between processes, and clients of the services. They leave every decision to the protocols of ``core``.
+"""Connections between processes, and clients of the services. All protocol decisions are made in ``core``.
 
-To modules: a ``module_connection`` is one connection, a ``module_client`` replaces it when it ends, and
-``connected_modules`` has one client for each module and one session for all, which ``session_keeper`` renews. A front
-end submits requests through its ``module_pool``, the coordinator through its ``frame_client``.
+``unix`` and ``acceptor`` provide message channels, ``exchange`` one request per connection, and ``replies`` a cheap way
+to await batched responses. ``clients`` has the clients of the other services, ``http`` the HTTP server and client, and
+``shared_memory`` the state that the front ends of one host share.
+
+``modules`` connects to security modules: ``module_connection`` is one connection, ``module_client`` reconnects when it
+closes, and ``connected_modules`` has one client per module and one session for all, which ``session_keeper`` renews.
+Front ends submit requests through ``module_pool``, and the coordinator through ``frame_client``.
 """

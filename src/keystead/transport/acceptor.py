@@ -1,7 +1,7 @@
 """Accepts connections for as long as the process lives, even when file descriptors run out.
 
-The servers of asyncio and uvloop do not: uvloop's stops listening for good at the first connection for which there is
-no file descriptor.
+The servers of asyncio and uvloop do not: uvloop's stops listening permanently the first time that it has no file
+descriptor for a connection.
 """
 
 import asyncio
@@ -15,19 +15,18 @@ from contextlib import suppress
 from typing import Final, Protocol
 
 RESERVED: Final = 64
-"""File descriptors that connections must leave for the database, links and files of the process."""
+"""File descriptors that connections must leave free for the process's database, links and files."""
 _PAUSE: Final = 0.05
-"""Seconds until the next attempt after the kernel could not accept a connection."""
 
 
 class Rivals(Protocol):
     """Other processes that accept connections on the same socket."""
 
     def hesitation(self) -> float | None:
-        """Return for how many seconds to leave a new connection to them; None if it is theirs."""
+        """Return the seconds to wait so that a sibling can accept a new connection first; None to leave it to them."""
 
     def tell(self) -> None:
-        """Tell them that this process has accepted a connection."""
+        """Let the siblings know that this process has accepted a connection."""
 
 
 class Acceptor:
@@ -43,11 +42,11 @@ class Acceptor:
         most_handshakes: int | None = None,
         rivals: Rivals | None = None,
     ) -> None:
-        """Start to accept; ``protocol`` creates the handler of a connection.
+        """Start accepting; ``protocol`` creates the handler of each connection.
 
-        When file descriptors run short, ``make_room`` must close an idle connection, or return False if there is none;
-        then the new connection is closed. ``handshake`` is the time limit in seconds for TLS handshakes. A handshake
-        beyond ``most_handshakes`` replaces the oldest one. ``rivals`` are other processes that accept on this socket.
+        When file descriptors run short, ``close_idle`` must close an idle connection. If it returns False because there
+        is none, the new connection is closed instead. A TLS handshake beyond ``max_handshakes`` replaces the oldest
+        one. ``siblings`` are the other processes that accept on this socket.
         """
         self._listener = listener
         self._protocol = protocol
@@ -61,7 +60,7 @@ class Acceptor:
         """Connections that are not open yet, oldest first."""
         self._resumption: asyncio.TimerHandle | None = None
         self._highest_safe = -1
-        """The highest file descriptor that is known to leave enough others."""
+        """The highest file descriptor known to leave the reserve free."""
         listener.settimeout(0)
         self._resume()
 
@@ -71,7 +70,7 @@ class Acceptor:
         return len(self._opening)
 
     async def close(self) -> None:
-        """Accept no more. On return every accepted connection has its handler, or is closed."""
+        """Stop accepting. On return, every accepted connection either has its handler or is closed."""
         self._loop.remove_reader(self._listener)
         if self._resumption is not None:
             self._resumption.cancel()
@@ -90,7 +89,7 @@ class Acceptor:
             self._loop.add_reader(self._listener, self._hesitate, self._rivals)
 
     def _hesitate(self, rivals: Rivals) -> None:
-        """Accept a connection, unless a less busy process does so within a moment."""
+        """Accept a connection, after a short delay if a less busy process should get it first."""
         pause = rivals.hesitation()
         if pause == 0:
             self._accept()
@@ -148,9 +147,9 @@ class Acceptor:
             )
 
     def _leaves_reserve(self, connection: socket.socket) -> bool:
-        """Whether RESERVED file descriptors are left beyond that of a new connection, which is the lowest free one.
+        """Return whether the reserve remains free above a new connection's descriptor, which is the lowest free one.
 
-        Found out by trying, for a security module may not ask the kernel for its limits any more.
+        This tries to duplicate the descriptor, because a sandboxed security module may not query its resource limits.
         """
         try:
             os.close(fcntl.fcntl(connection, fcntl.F_DUPFD_CLOEXEC, connection.fileno() + RESERVED))
@@ -161,10 +160,10 @@ class Acceptor:
 
 
 def _is_abandoned(connection: socket.socket) -> bool:
-    """Whether the client has given up while it waited to be accepted.
+    """Return whether the client disconnected while waiting to be accepted.
 
-    A process that is short of processor time would otherwise spend it all on handshakes that nobody completes, and
-    never get to the clients that still wait.
+    Without this check, an overloaded process would spend all its CPU time on handshakes that no client completes, and
+    never reach the clients that are still waiting.
     """
     closing = select.poll()
     closing.register(connection, select.POLLRDHUP)

@@ -1,12 +1,13 @@
 """A front end's client of the authentication services: sends requests in batches, and returns the verdicts.
 
-A batch is sent if none is in flight, as soon as the event loop has no further request to read, else when the previous
-one returns. So batches grow with the load, and a single request does not wait. As soon as WORTH_A_FRAME requests wait
-they are sent anyway, as a second batch in flight: so both processes work at the same time instead of in turns.
+If no batch is in flight, one is sent as soon as the event loop has no more requests to read. Otherwise it is sent when
+the previous batch returns. Batches therefore grow with the load, and a lone request does not wait. Once
+PIPELINE_THRESHOLD_REQUESTS are waiting, they are sent as a second batch in flight, so that both processes work in
+parallel instead of taking turns.
 
-One service is in use, normally the one on this host. The others are connected, and take over when it is gone, silent,
-or without a session at some region's modules. Unanswered requests are sent again there: verifying a request twice is
-harmless.
+One service is active, normally the one on this host. The others stay connected, and take over if it disconnects, stops
+responding, or has no session with some region's modules. Unanswered requests are then resent, because verifying a
+request twice is harmless.
 """
 
 import asyncio
@@ -42,32 +43,29 @@ from keystead.primitives.openssh import OperatorKey
 from keystead.transport.replies import PendingReply
 
 MAX_BATCH: Final = 64
-"""Limit for the requests of a batch."""
 WORTH_A_FRAME: Final = 16
-"""Requests that are sent at once, even while another batch is in flight."""
+"""This many waiting requests are sent immediately, even while another batch is in flight."""
 FEW: Final = 8
-"""Requests from which on none more are waited for."""
+"""Once this many requests are waiting, the batch is sent without waiting for more to arrive."""
 DEADLINE: Final = 2.0
-"""Seconds after which a request that no service answers fails."""
 _TICK: Final = 0.25
-"""Seconds between two checks for overdue requests."""
+"""Each tick checks for overdue requests."""
 _MAX_TICKS: Final = round(DEADLINE / _TICK) + 1
-"""Checks that take at least DEADLINE, although the first may follow at once."""
+"""One extra tick, because the first may come immediately after the request."""
 _UNANSWERED: Final = 0.5
-"""Seconds after which the requests of an unanswered batch go to another service, at the next check."""
+"""A batch that is unanswered for this long is resent to another service at the next tick."""
 _TICKS_PER_PROBE: Final = 4
-"""Checks after which idle services are sent an empty batch, if there are several."""
+"""If there are several services, idle ones are probed with an empty batch at this interval."""
 _CONNECT_TIMEOUT: Final = 1.0
-"""Seconds in which a service must send its challenge."""
+"""Includes the wait for the service's challenge."""
 _LONGEST_WAIT: Final = 0.1
-"""Seconds between attempts to connect. Short, so that a restarted service is found soon."""
+"""Short, so that a restarted service on this host is found quickly."""
 _LONGEST_REMOTE_WAIT: Final = 1.0
-"""The same for services on other hosts."""
 _UNSIGNED: Final = AuthenticationRequest(b"", b"", (), sha256(), "", False)  # noqa: FBT003 - not TLS
 
 
 class Permitted(NamedTuple):
-    """The service's answer to a request to the storage service, with the voucher by which modules verify its proofs."""
+    """The verdict that allows a storage request, with the voucher that modules use to verify its proofs."""
 
     request: PermittedRequest
     voucher: bytes
@@ -76,9 +74,8 @@ class Permitted(NamedTuple):
 class _Pending(msgspec.Struct, frozen=True):
     request: AuthenticationRequest | StorageRequest
     verdict: PendingReply[Any]
-    """An AuthenticatedRequest or a Permitted."""
+    """Resolves to an AuthenticatedRequest or a StoragePermission."""
     due: int
-    """Number of the check at which the request fails."""
 
 
 class _SentBatch(NamedTuple):
@@ -87,7 +84,7 @@ class _SentBatch(NamedTuple):
     number: int
     pending: list[_Pending]
     sent_at: float
-    """Loop time."""
+    """In event loop time."""
 
 
 class AuthenticationClient:
@@ -102,35 +99,35 @@ class AuthenticationClient:
         remote: Sequence[str] = (),
         batch: type[Batch] | type[StorageBatch] = Batch,
     ) -> None:
-        """Prepare; ``run`` connects. ``remote`` has the addresses of services on other hosts.
+        """Set up the client; ``run`` connects. ``remote`` lists the addresses of services on other hosts.
 
-        A client sends one kind of batch: it takes requests either to ``authenticate`` or to ``authorize``.
+        A client sends only one kind of batch, so use either ``authenticate`` or ``authorize``, not both.
         """
         self._batch: Callable[[int, tuple[Any, ...]], Batch | StorageBatch] = batch
         self._network = network
         self._addresses = tuple(dict.fromkeys((address, *remote)))
-        """In the order of preference."""
+        """In order of preference."""
         self._operator = operator
         self._key = key
         self._waiting: deque[_Pending] = deque()
         self._tasks: asyncio.TaskGroup | None = None
         self._connecting: dict[str, asyncio.Task[None]] = {}
         self._ready: dict[str, _Service] = {}
-        """Services that were sent an introduction, by address."""
+        """Services whose challenge has been answered, by address."""
         self._channel: Channel | None = None
-        """The channel to the service in use."""
+        """The channel to the active service."""
         self._under_way: deque[_SentBatch] = deque()
-        """The batches in flight to that service."""
+        """The batches in flight to the active service."""
         self._number = 0
         self._flush_is_due = False
         self._batches = metrics.Batches()
         self._waiting_since = 0.0
-        """Loop time at which the first waiting request came."""
+        """Event loop time at which the oldest waiting request arrived."""
         self._ticks = 0
         self._ticker: asyncio.TimerHandle | None = None
 
     def samples(self) -> Iterator[metrics.Sample]:
-        """Return the samples of the batches."""
+        """Return the metric samples about batches."""
         return self._batches.samples(len(self._waiting), "authentication", "")
 
     def authenticate(self, request: AuthenticationRequest) -> PendingReply[AuthenticatedRequest]:
@@ -138,11 +135,11 @@ class AuthenticationClient:
         return self._ask(request)
 
     def authorize(self, request: StorageRequest) -> PendingReply[Permitted]:
-        """Return the verdict on a request to the storage service, as ``authenticate`` does."""
+        """Return the verdict on a request to the storage service; awaiting it raises like ``authenticate``."""
         return self._ask(request)
 
     async def vouches(self) -> bool:
-        """Return whether a service answers that has a session with the modules of every region."""
+        """Return whether some service responds and has a session with the modules of every region."""
         try:
             await self.authenticate(_UNSIGNED)
         except ServiceError:  # the denial comes with the service's vouchers
@@ -163,7 +160,7 @@ class AuthenticationClient:
         return verdict
 
     async def run(self) -> None:
-        """Keep the services connected until cancelled; pending requests fail then."""
+        """Keep the services connected until cancelled, then fail the pending requests."""
         self._tick()
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -179,7 +176,7 @@ class AuthenticationClient:
                 _fail(self._waiting.popleft())
 
     def use(self, address: str, remote: Sequence[str] = ()) -> None:
-        """Replace the addresses. Requests in flight to a service that is removed are sent to another one."""
+        """Replace the addresses. Requests in flight to a removed service are resent to another one."""
         self._addresses = tuple(dict.fromkeys((address, *remote)))
         for removed in self._connecting.keys() - set(self._addresses):
             self._connecting.pop(removed).cancel()
@@ -190,7 +187,7 @@ class AuthenticationClient:
         self._choose()
 
     def answer_challenge(self, service: "_Service", channel: Channel, challenge: Challenge) -> None:
-        """Sign the service's challenge; batches can be sent from then on."""
+        """Sign the service's challenge, after which batches can be sent to it."""
         signature = self._key.sign_ed25519(Label.AUTHENTICATION_CHALLENGE, challenge.nonce)
         channel.send(encode(Introduction(self._operator, signature)))
         self._ready[service.address] = service
@@ -198,16 +195,16 @@ class AuthenticationClient:
         self._probe(service)
 
     def receive_verdicts(self, service: "_Service", verdicts: Verdicts) -> None:
-        """Resolve the service's oldest batch in flight; raises FormatError if these are not its verdicts."""
+        """Resolve the service's oldest batch in flight; raises FormatError if the verdicts do not match it."""
         if not service.under_way:
-            raise FormatError("verdicts without a batch in flight")
+            raise FormatError("received verdicts, but no batch is in flight")
         number, sent, sent_at = service.under_way[0]
         if verdicts.number != number or len(verdicts.verdicts) != len(sent):
-            raise FormatError("not the verdicts on the oldest batch")
+            raise FormatError("the verdicts do not match the oldest batch in flight")
         try:
             results = [_result(verdict, verdicts.vouchers) for verdict in verdicts.verdicts]
         except IndexError:
-            raise FormatError("a proof without its voucher") from None
+            raise FormatError("a proof refers to a voucher that is missing") from None
         service.under_way.popleft()
         if sent:
             self._batches.count_answered(len(sent), asyncio.get_running_loop().time() - sent_at)
@@ -221,7 +218,7 @@ class AuthenticationClient:
             pending.verdict.resolve(verdict)
 
     def lost(self, service: "_Service") -> None:
-        """Send the requests in flight to another service, or to this one when it is connected again."""
+        """Resend the requests in flight to another service, or to this one after it reconnects."""
         if self._ready.get(service.address) is service:
             del self._ready[service.address]
         unanswered = [pending for sent in service.under_way for pending in sent.pending]
@@ -230,7 +227,7 @@ class AuthenticationClient:
         self._send_again(unanswered)
 
     async def _keep_connected(self, address: str) -> None:
-        """Connect to a service again and again."""
+        """Connect to a service, and reconnect whenever the connection fails or closes."""
         backoff = Backoff(max_seconds=_LONGEST_WAIT if address == self._addresses[0] else _LONGEST_REMOTE_WAIT)
         while True:
             service = _Service(self, address)
@@ -248,7 +245,7 @@ class AuthenticationClient:
             await asyncio.sleep(backoff.next_delay())
 
     def _choose(self) -> None:
-        """Use the first service that can vouch in all regions, or else the first one that is connected."""
+        """Activate the first service that has sessions in all regions, or else the first one that is connected."""
         ready = [self._ready[address] for address in self._addresses if address in self._ready]
         chosen = next((service for service in ready if service.can_vouch), ready[0] if ready else None)
         if chosen is None:
@@ -258,7 +255,7 @@ class AuthenticationClient:
         self._flush_soon()
 
     def _is_replaced(self, service: "_Service", *, can_vouch: bool) -> bool:
-        """Note whether a service can vouch; return whether another one is in use because it cannot."""
+        """Record whether a service has sessions in all regions; return True if not, and another service is active."""
         service.can_vouch = can_vouch
         self._choose()
         return not can_vouch and self._channel is not service.channel
@@ -275,9 +272,9 @@ class AuthenticationClient:
             asyncio.get_running_loop().call_soon(self._gather, 0)
 
     def _gather(self, before: int) -> None:
-        """Send a batch once a turn of the event loop brings no further request, since clients often ask together.
+        """Send a batch once an event loop iteration adds no request, because requests often arrive together.
 
-        ``before`` is how many waited at the last turn.
+        ``previous_count`` is the number that were waiting in the previous iteration.
         """
         if before < len(self._waiting) < FEW:
             asyncio.get_running_loop().call_soon(self._gather, len(self._waiting))
@@ -303,12 +300,12 @@ class AuthenticationClient:
         return not self._under_way or (len(self._under_way) == 1 and len(self._waiting) >= WORTH_A_FRAME)
 
     def _probe(self, service: "_Service") -> None:
-        """Find out whether a service answers and can vouch, if there is another one to choose."""
+        """Send an empty batch to learn whether a service responds and has its sessions, if there are several."""
         if len(self._addresses) > 1 and service.channel is not None and not service.under_way:
             self._send(service.channel, service.under_way, [])
 
     def _tick(self) -> None:
-        """Leave silent services, and fail overdue requests."""
+        """Disconnect from unresponsive services, and fail overdue requests."""
         self._ticks += 1
         self._ticker = asyncio.get_running_loop().call_later(_TICK, self._tick)
         for service in list(self._ready.values()):
@@ -320,7 +317,7 @@ class AuthenticationClient:
             _fail(self._waiting.popleft())
 
     def _is_silent(self, service: "_Service") -> bool:
-        """Whether to give up on the oldest batch: only when it is overdue, if no other service could answer it."""
+        """Return whether to give up on the oldest batch. If no other service is ready, wait until it is overdue."""
         _, pending, sent_at = service.under_way[0]
         is_overdue = bool(pending) and pending[0].due <= self._ticks
         must_wait = bool(pending) and len(self._ready) == 1
@@ -342,7 +339,7 @@ def _result(
 
 
 class _Service(ChannelHandler):
-    """One connection to a service: first the challenge, then verdicts."""
+    """One connection to an authentication service, which sends a challenge and then verdicts."""
 
     def __init__(self, owner: AuthenticationClient, address: str) -> None:
         self.address = address
@@ -350,9 +347,9 @@ class _Service(ChannelHandler):
         self.under_way: deque[_SentBatch] = deque()
         """The batches in flight, oldest first."""
         self.can_vouch = False
-        """Whether it had a session with the modules of every region when it last answered."""
+        """Whether the service had a session with the modules of every region when it last responded."""
         self.challenged = asyncio.Event()
-        """Set when it sent the challenge, or when the connection ended."""
+        """Set when the challenge arrives or the connection closes."""
         self.ended = asyncio.Event()
         self._owner = owner
 
@@ -380,7 +377,7 @@ class _Service(ChannelHandler):
         self.close()
 
     def close(self) -> None:
-        """Close the connection, without waiting for the service, which may be silent."""
+        """Close the connection without waiting for the service, which may be unresponsive."""
         channel, self.channel = self.channel, None
         if self.ended.is_set():
             return

@@ -1,4 +1,4 @@
-"""A connection to an authentication service on which one question at a time is asked and answered."""
+"""A connection to an authentication service that carries one request at a time."""
 
 import asyncio
 from collections.abc import Callable
@@ -15,26 +15,25 @@ from keystead.primitives.signatures import verify_ed25519
 T = TypeVar("T")
 
 DEADLINE: Final = 5.0
-"""Seconds for an answer."""
 
 
 def verify_answer(state: DomainState, answering: OperatorId, label: Label, signed: bytes, signature: bytes) -> None:
-    """Raise a Refusal unless an authentication service of the domain signed this."""
+    """Raise a Refusal unless ``signed`` was signed by one of the domain's authentication services."""
     operator = state.operator(answering)
     if operator is None or Permission.VOUCH not in operator.permissions:
-        raise NotPermitted("not the answer of an authentication service")
+        raise NotPermitted("the response is not from an authentication service of the domain")
     verify_ed25519(operator.public.ed25519, label, signed, signature)
 
 
 class Dialogue(ChannelHandler):
-    """One connection, which does not survive an error."""
+    """One connection. It cannot be used again after an error."""
 
     def __init__(self, decode: Callable[[bytes], object]) -> None:
-        """``decode`` returns the messages of the service; raises FormatError."""
+        """``decode`` parses a message from the service, or raises FormatError."""
         self._decode = decode
         self._channel: Channel | None = None
         self._messages: asyncio.Queue[bytes] = asyncio.Queue()
-        """An empty one comes last, when the connection has closed."""
+        """Received messages. An empty message marks the end of the connection."""
 
     async def connect(self, network: Network, address: str) -> bytes:
         """Connect, and return the nonce of the service's challenge; raises PeerUnavailable, FormatError."""
@@ -42,12 +41,12 @@ class Dialogue(ChannelHandler):
         return (await self._next(authentication.Challenge)).nonce
 
     def tell(self, message: authentication.ToService) -> None:
-        """Send a message that has no answer."""
+        """Send a message that needs no response."""
         if self._channel is not None:
             self._channel.send(authentication.encode(message))
 
     async def ask(self, question: authentication.ToService, kind: type[T]) -> T:
-        """Return the answer; raises PeerUnavailable, or FormatError for one of another kind."""
+        """Return the response; raises PeerUnavailable, or FormatError if it is not of the expected type."""
         self.tell(question)
         return await self._next(kind)
 
@@ -62,21 +61,21 @@ class Dialogue(ChannelHandler):
             raise PeerUnavailable("the authentication service closed the connection: is this host approved?")
         decoded = self._decode(message)
         if not isinstance(decoded, kind):
-            raise FormatError("the authentication service answered something else than it was asked")
+            raise FormatError(f"unexpected response from the authentication service: {type(decoded).__name__}")
         return decoded
 
     def opened(self, channel: Channel) -> None:
-        """Wait for the challenge."""
+        """Store the channel."""
         self._channel = channel
 
     def received(self, message: Buffer) -> None:
-        """Pass a message on. One that nobody asked for ends the connection."""
+        """Queue a message. An unsolicited message closes the connection."""
         if self._messages.empty():
             self._messages.put_nowait(bytes(message))
         else:
             self.close()
 
     def closed(self) -> None:
-        """End the question that waits."""
+        """Fail the pending request."""
         self._channel = None
         self._messages.put_nowait(b"")

@@ -1,4 +1,4 @@
-"""Connections to the modules of a domain, which can be added and removed at any time."""
+"""Connections to the security modules of a domain. Modules can be added and removed at any time."""
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
@@ -14,7 +14,7 @@ from keystead.transport.session_keeper import DomainView, OperatorIdentity, Sess
 
 
 class ConnectedModules(ClientOwner):
-    """Base of all clients of a domain's modules. Every field is owned by the event loop that ``run`` runs on."""
+    """Base class for clients of all of a domain's modules. Owned by the event loop that runs ``run``."""
 
     def __init__(
         self,
@@ -25,7 +25,7 @@ class ConnectedModules(ClientOwner):
         clock: Clock,
         randomness: Randomness,
     ) -> None:
-        """Prepare; ``run`` connects."""
+        """Set up the clients; ``run`` connects them."""
         self._modules = ModuleClients(lambda address: ModuleClient(network, address, randomness, self), addresses)
         self._view = view
         self._keeper = SessionKeeper(identity, view, clock, randomness, self._renew_all)
@@ -42,21 +42,21 @@ class ConnectedModules(ClientOwner):
 
     @property
     def live(self) -> int:
-        """Number of modules that accept frames now."""
+        """Number of modules that currently accept frames."""
         return sum(module.connection is not None and module.connection.attached for module in self._modules)
 
     def samples(self, region: str) -> Iterator[metrics.Sample]:
-        """Return the samples of the region's modules."""
+        """Return the metric samples about the region's modules."""
         yield metrics.MODULES.sample(self.live, region)
 
     async def run(self) -> None:
-        """Keep the connections and the session until cancelled."""
+        """Maintain the connections and the session until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._modules.run())
             tasks.create_task(self._keeper.run(self._modules))
 
     def use(self, addresses: Sequence[str], remote: Sequence[str] = ()) -> None:
-        """Replace the addresses, ``remote`` on other hosts. Removed modules still answer the frames in flight."""
+        """Replace the addresses; ``remote`` are on other hosts. Frames in flight to removed modules still complete."""
         self._modules.use((*addresses, *remote))
 
     def session_refused(self, session: Session) -> None:
@@ -86,19 +86,18 @@ class DomainSession(ConnectedModules):
 
 
 class ModuleClients:
-    """One client for each module address. Every field is owned by the event loop that ``run`` runs on."""
+    """One client for each module address. Owned by the event loop that runs ``run``."""
 
     def __init__(self, make: Callable[[str], ModuleClient], addresses: Sequence[str]) -> None:
-        """``make`` creates the client of the module at an address; ``run`` connects them."""
+        """``create_client`` returns the client for a module's address; ``run`` connects the clients."""
         self.now: tuple[ModuleClient, ...] = ()
-        """The current clients."""
         self._make = make
         self._tasks: asyncio.TaskGroup | None = None
         self._running: dict[ModuleClient, asyncio.Task[None]] = {}
         self.use(addresses)
 
     def __iter__(self) -> Iterator[ModuleClient]:
-        """Iterate over a snapshot of the clients, connected ones first: nobody should wait for a host that is away."""
+        """Iterate over a snapshot of the clients, connected ones first, so that callers do not wait for a dead host."""
         return iter(sorted(self.now, key=lambda client: client.connection is None))
 
     async def run(self) -> None:
@@ -114,7 +113,7 @@ class ModuleClients:
             self._running.clear()
 
     def use(self, addresses: Sequence[str]) -> None:
-        """Replace the addresses. Modules that are removed still answer the frames in flight."""
+        """Replace the addresses. Frames in flight to removed modules still complete."""
         before = {client.address: client for client in self.now}
         wanted = dict.fromkeys(addresses)
         self.now = tuple([before[one] if one in before else self._made(one) for one in wanted])

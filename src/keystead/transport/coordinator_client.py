@@ -8,7 +8,7 @@ from keystead.core.protocols import coordination
 from keystead.errors import FormatError, PeerUnavailable, Refusal
 
 DEADLINE: Final = 5.0
-"""Seconds in which the coordinator must answer, unless the request says that it waits for something."""
+"""Does not apply to requests that wait for something, such as the end of an installation."""
 _RETRY_INTERVAL: Final = 0.02
 
 A = TypeVar("A")
@@ -17,10 +17,11 @@ A = TypeVar("A")
 async def install(
     network: Network, address: str, request: coordination.Install, *, deadline: float | None = DEADLINE
 ) -> coordination.InstalledVersion:
-    """Install a domain token, and return when every member has it, or a later one. Cancelling stops only the waiting.
+    """Install a domain token, and return when every member has it or a later one.
 
-    Waits up to ``deadline`` seconds for the coordinator to start, and again for it to accept; with None the caller
-    limits the time. Raises the coordinator's Refusal, or PeerUnavailable, after which the call may be repeated.
+    Cancelling this call does not stop the installation. It waits up to ``timeout_seconds`` for the coordinator to
+    start, and as long again for it to accept the token; with None the caller must limit the time. Raises the
+    coordinator's Refusal, or PeerUnavailable, after which the call can be retried.
     """
     async with _Connection() as connection:
         await connection.connect_with_retry(network, address, deadline)
@@ -31,7 +32,7 @@ async def install(
 
 
 async def abandon(network: Network, address: str, approved: bytes) -> int:
-    """Abandon an installation; return its version. Raises the coordinator's Refusal, or PeerUnavailable."""
+    """Abandon an installation and return its version; raises the coordinator's Refusal, or PeerUnavailable."""
     async with _Connection() as connection:
         await connection.connect(network, address)
         answer = await connection.request(coordination.AbandonInstallation(approved), coordination.Accepted, DEADLINE)
@@ -39,9 +40,9 @@ async def abandon(network: Network, address: str, approved: bytes) -> int:
 
 
 async def discard(network: Network, address: str, approved: bytes) -> None:
-    """Discard the damaged parts of the keys that the request names, and return when that is done.
+    """Discard the damaged parts of the keys named in the approved request, and wait until that is done.
 
-    Raises the coordinator's Refusal, or PeerUnavailable, after which the call may be repeated.
+    Raises the coordinator's Refusal, or PeerUnavailable, after which the call can be retried.
     """
     async with _Connection() as connection:
         await connection.connect(network, address)
@@ -56,9 +57,9 @@ async def status(network: Network, address: str) -> coordination.Status:
 
 
 async def format_levels(network: Network, address: str, raise_to: int | None = None) -> coordination.FormatLevelStatus:
-    """Return the format level in force and those that the modules read, after raising the level if one is given.
+    """Return the current format level and the levels that the modules support, after applying ``raise_to`` if given.
 
-    Raises PeerUnavailable, also from a coordinator of version 0.1.0; ProcessesTooOld.
+    Raises ProcessesTooOld, or PeerUnavailable, which a coordinator of version 0.1.0 also causes.
     """
     request = coordination.ReadFormatLevel() if raise_to is None else coordination.RaiseFormatLevel(raise_to)
     async with _Connection() as connection:
@@ -67,16 +68,16 @@ async def format_levels(network: Network, address: str, raise_to: int | None = N
 
 
 async def rotation(network: Network, address: str) -> coordination.RotationStatus:
-    """Return the status of the last rotation of domain keys; raises PeerUnavailable, RotationDenied."""
+    """Return the status of the latest domain key rotation; raises PeerUnavailable, RotationDenied."""
     return await _request_rotation(network, address, coordination.ReadRotation())
 
 
 async def order_rotation(
     network: Network, address: str, order: coordination.OrderRotation
 ) -> coordination.RotationStatus:
-    """Send an order, and return the status after its execution; raises the coordinator's Refusal, or PeerUnavailable.
+    """Send a rotation command and return the resulting status; raises the coordinator's Refusal, or PeerUnavailable.
 
-    After PeerUnavailable the order may have been executed; the status shows it.
+    After PeerUnavailable the command may still have been executed; check the status.
     """
     return await _request_rotation(network, address, order)
 
@@ -109,7 +110,7 @@ class _Connection(ChannelHandler):
         await network.connect(address, self)
 
     async def connect_with_retry(self, network: Network, address: str, deadline: float | None = DEADLINE) -> None:
-        """Retry to connect until the deadline, if there is one; raises PeerUnavailable then."""
+        """Retry connecting until the timeout, if there is one, and then raise PeerUnavailable."""
         loop = asyncio.get_running_loop()
         started = loop.time()
         while True:
@@ -121,7 +122,7 @@ class _Connection(ChannelHandler):
             await asyncio.sleep(_RETRY_INTERVAL)
 
     async def request(self, request: coordination.Request, kind: type[A], deadline: float | None) -> A:
-        """Return the answer, of this kind; raises the coordinator's Refusal, PeerUnavailable, or FormatError."""
+        """Return the response, of type ``kind``; raises the coordinator's Refusal, PeerUnavailable, or FormatError."""
         if self._channel is None:
             raise PeerUnavailable("the coordinator closed the connection")
         self._answer = asyncio.get_running_loop().create_future()
@@ -134,7 +135,9 @@ class _Connection(ChannelHandler):
         if isinstance(answer, coordination.RequestRefused):
             raise answer.error()
         if not isinstance(answer, kind):
-            raise FormatError("the coordinator answered something else than it was asked")
+            raise FormatError(
+                f"unexpected response from the coordinator: expected {kind.__name__}, got {type(answer).__name__}"
+            )
         return answer
 
     def opened(self, channel: Channel) -> None:
@@ -142,7 +145,7 @@ class _Connection(ChannelHandler):
         self._channel = channel
 
     def received(self, message: Buffer) -> None:
-        """Return the answer to the caller of ``request``."""
+        """Pass the response to the caller of ``request``."""
         if self._answer.done():
             return
         try:

@@ -1,6 +1,7 @@
 """The security module's connection to its device service.
 
-Calls block: a module that waits for its keys can do nothing else. They end after TIMEOUT.
+Calls block, because a module can do nothing else while it waits for its keys. They time out after
+DEVICE_TIMEOUT_SECONDS.
 """
 
 import os
@@ -13,25 +14,25 @@ from keystead.errors import DeviceUnavailable, FormatError, PeerUnavailable
 from keystead.transport.unix import LIMIT, socket_path
 
 TIMEOUT: Final = 2.0
-"""Seconds in which the device must answer. Front ends have gone to another module by then."""
+"""By then, front ends have already failed over to another module."""
 _LENGTH: Final = 4
 
 
 class DeviceClient:
-    """Connects when it is first needed, and again after a failure."""
+    """A blocking client that connects on first use, and reconnects after a failure."""
 
     def __init__(self, address: str) -> None:
-        """Take the address of the device service."""
+        """``address`` is the device service's socket."""
         self._address = address
         self._socket: socket.socket | None = None
         self.losses = 0
-        """How often a connection has ended, and with it every open key."""
+        """Each disconnect also closes every open key."""
 
     def call(self, request: device.Request) -> device.Answer:
-        """Return the answer.
+        """Send a request and return the response.
 
-        Raises PeerUnavailable if the connection ended, and with it every open key; DeviceUnavailable if nobody listens,
-        or answers in time.
+        Raises PeerUnavailable if the connection was lost, which closes every open key. Raises DeviceUnavailable if the
+        service is not listening or does not respond in time.
         """
         try:
             end = self._connected()
@@ -47,7 +48,7 @@ class DeviceClient:
             raise PeerUnavailable(f"the connection to the device service ended: {error}") from None
 
     def close(self) -> None:
-        """End the connection, if there is one."""
+        """Close the connection, if there is one."""
         if self._socket is not None:
             self._socket.close()
             self._socket = None
@@ -56,7 +57,7 @@ class DeviceClient:
     def _connected(self) -> socket.socket:
         if self._socket is None:
             end = socket.socket(socket.AF_UNIX)
-            end.setblocking(False)  # noqa: FBT003 - its only way
+            end.setblocking(False)  # noqa: FBT003 - it takes no keyword
             try:
                 end.connect(str(socket_path(self._address)))
             except OSError as error:
@@ -67,7 +68,7 @@ class DeviceClient:
 
 
 def _write(end: socket.socket, message: bytes) -> None:
-    """Send everything; raises TimeoutError. The module may not use sendto(2), which ``socket.send`` calls."""
+    """Send the whole message; raises TimeoutError. The module's sandbox forbids sendto(2), which ``send`` uses."""
     left = memoryview(message)
     while left:
         _wait(end, select.POLLOUT)
@@ -75,7 +76,7 @@ def _write(end: socket.socket, message: bytes) -> None:
 
 
 def _read(end: socket.socket, size: int) -> bytes:
-    """Return the next bytes; raises ConnectionResetError if there are no more, TimeoutError."""
+    """Read ``size`` bytes; raises ConnectionResetError at end of file, or TimeoutError."""
     found = bytearray()
     while len(found) < size:
         _wait(end, select.POLLIN)

@@ -1,4 +1,4 @@
-"""Asks the event readers of all hosts for events that a module has permitted."""
+"""Queries the event readers of all hosts for the events that a module's permit covers."""
 
 import asyncio
 from collections.abc import Collection
@@ -10,21 +10,21 @@ from keystead.transport.exchange import exchange
 
 
 class EventReaders:
-    """The event readers of one region."""
+    """Client of all event readers in one region."""
 
     def __init__(self, network: Network) -> None:
-        """Know none yet."""
+        """Start with no addresses."""
         self._network = network
         self._addresses: Collection[str] = ()
 
     def use(self, addresses: Collection[str]) -> None:
-        """Ask the readers at these addresses, one for each host, from now on."""
+        """Replace the addresses of the readers. There is one for each host."""
         self._addresses = addresses
 
     async def ask(self, permit: bytes) -> list[TrailEvents]:
-        """Return what the readers answer that can be reached, to whoever has this permit of a module.
+        """Send a module's permit to all readers, and return the events from those that respond.
 
-        Raises PeerUnavailable if there is none, and ServiceError if the region has none at all.
+        Raises PeerUnavailable if none responds, and ServiceError if the region has no event reader.
         """
         if not self._addresses:
             raise ServiceError("UnsupportedOperationException", "No event reader runs in this region.")

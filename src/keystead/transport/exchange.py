@@ -1,6 +1,6 @@
-"""Sends a request to another process over a connection of its own, and answers such a request.
+"""Client and server for requests between processes that use one connection per request.
 
-Connecting is cheap compared to what such requests do, and responses cannot be mixed up.
+Connecting is cheap compared to the work that these requests cause, and responses cannot get mixed up.
 """
 
 import asyncio
@@ -11,15 +11,14 @@ from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
 from keystead.errors import PeerUnavailable
 
 DEADLINE: Final = 5.0
-"""Seconds in which the other process must respond."""
 
 
 class NotSentError(PeerUnavailable):
-    """The request was not sent, so that the other process cannot have executed it."""
+    """The request was never sent, so the other process cannot have executed it."""
 
 
 async def exchange(network: Network, address: str, request: bytes, peer: str) -> bytes:
-    """Return the response; raises NotSentError, or PeerUnavailable, which call the other process ``peer``."""
+    """Return the response; raises NotSentError or PeerUnavailable. ``peer`` names the other process in errors."""
     handler = _Exchange(request, peer)
     try:
         async with asyncio.timeout(DEADLINE):
@@ -49,7 +48,7 @@ class _Exchange(ChannelHandler):
         channel.send(self._request)
 
     def received(self, message: Buffer) -> None:
-        """Complete with the response."""
+        """Resolve the response future."""
         if not self.response.done():
             self.response.set_result(bytes(message))
 
@@ -61,21 +60,21 @@ class _Exchange(ChannelHandler):
 
 
 class RequestConnection(ChannelHandler):
-    """The other end: a connection that carries one request."""
+    """The server side of a connection that carries one request."""
 
     def __init__(self, answer: Callable[[bytes], Awaitable[bytes]], failed: Callable[[Exception], object]) -> None:
-        """``answer`` returns the response. If it raises, ``failed`` gets the exception, and the channel is closed."""
+        """``handle`` returns the response. If it raises, ``on_error`` gets the exception and the channel is closed."""
         self._answer = answer
         self._failed = failed
         self._channel: Channel | None = None
         self._answering: asyncio.Task[None] | None = None
 
     def opened(self, channel: Channel) -> None:
-        """Take the channel for the response."""
+        """Store the channel for the response."""
         self._channel = channel
 
     def received(self, message: Buffer) -> None:
-        """Answer the request; close the channel at a second one."""
+        """Handle the request. A second request closes the channel."""
         if self._channel is None:
             return
         if self._answering is None:
@@ -84,7 +83,7 @@ class RequestConnection(ChannelHandler):
             self._channel.close()
 
     def closed(self) -> None:
-        """Forget the channel. The request still completes, since a later one may rely on its changes."""
+        """Drop the channel. The request still completes, because a later request may rely on its changes."""
         self._channel = None
 
     async def _respond(self, channel: Channel, request: bytes) -> None:

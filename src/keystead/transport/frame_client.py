@@ -1,4 +1,4 @@
-"""The coordinator's client of the modules: one frame at a time to each, in a session of its own."""
+"""The coordinator's client of the security modules. It has its own session, and one frame in flight per module."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -12,13 +12,13 @@ from keystead.transport.module_connection import ModuleConnection
 from keystead.transport.session_keeper import DomainView, OperatorIdentity
 
 UNANSWERED: Final = 5.0
-"""Seconds after which an unanswered frame goes to another module."""
+"""A frame that is unanswered for this long is resent to another module."""
 ATTEMPTS: Final = 3
-"""Limit for sending one frame: if it crashes modules, it must not crash all."""
+"""Limited so that a frame that crashes modules cannot crash all of them."""
 
 
 class FrameClient(ConnectedModules):
-    """The modules of one domain. Every field is owned by the event loop that ``run`` runs on."""
+    """Sends frames to the modules of one domain. Owned by the event loop that runs ``run``."""
 
     def __init__(
         self,
@@ -29,7 +29,7 @@ class FrameClient(ConnectedModules):
         clock: Clock,
         randomness: Randomness,
     ) -> None:
-        """Prepare; ``run`` connects."""
+        """Set up the clients; ``run`` connects them."""
         super().__init__(network, addresses, identity, view, clock, randomness)
         self._turn = 0
         self._freed = asyncio.Event()
@@ -40,9 +40,9 @@ class FrameClient(ConnectedModules):
         return self._modules.now
 
     async def exchange(self, content: bytes) -> bytes:
-        """Send a frame to any module, as soon as one is idle, and return the content of its response.
+        """Send a frame to the next idle module, and return the content of its response.
 
-        Raises the module's Refusal, or PeerUnavailable after ATTEMPTS attempts.
+        Raises the module's Refusal, or PeerUnavailable after MAX_FRAME_ATTEMPTS attempts.
         """
         failure: NotAMember | PeerUnavailable = PeerUnavailable("no module is connected")
         for _ in range(ATTEMPTS):
@@ -54,7 +54,7 @@ class FrameClient(ConnectedModules):
         raise failure
 
     async def exchange_with(self, module: ModuleClient, content: bytes) -> bytes:
-        """Send a frame to one module, as soon as it is idle; returns and raises as ``exchange`` does."""
+        """Send a frame to a specific module as soon as it is idle; returns and raises like ``exchange``."""
         if module.connection is None or not module.connection.attached:
             raise PeerUnavailable("the module is not connected")
         async with asyncio.timeout(UNANSWERED):
@@ -62,11 +62,11 @@ class FrameClient(ConnectedModules):
         return await _response(connection, content)
 
     def usable(self) -> None:
-        """Wake up who waits for an idle module."""
+        """Wake the callers that are waiting for an idle module."""
         self._freed.set()
 
     def responded(self, connection: ModuleConnection, content: bytearray) -> None:
-        """Return the response to the caller of ``exchange``."""
+        """Pass the response to the caller of ``exchange``."""
         (answer,) = connection.under_way.popleft().batch
         self._freed.set()
         if not answer.done():
@@ -80,7 +80,7 @@ class FrameClient(ConnectedModules):
                 answer.set_exception(connection.why_ended)
 
     async def _idle(self, modules_now: Callable[[], Sequence[ModuleClient]]) -> ModuleConnection:
-        """Return an idle connection, and wait for one if necessary. Modules take turns."""
+        """Return an idle connection, choosing modules round-robin and waiting if none is idle."""
         while True:
             modules = modules_now()
             for _ in modules:

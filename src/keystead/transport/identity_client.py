@@ -1,7 +1,7 @@
 """The identity service's client of the authentication services.
 
-It uses the first one that answers, normally that on its own host. A request is sent once: whoever did not answer it may
-have made a user or an access key.
+It uses the first service that responds, normally the one on its own host. A request is never resent, because a service
+that failed to respond may already have created a user or an access key.
 """
 
 import asyncio
@@ -23,17 +23,17 @@ from keystead.primitives.labels import Label
 from keystead.transport.session_keeper import OperatorIdentity
 
 MOST_UNANSWERED: Final = 64
-"""Requests that a service answers at the same time. Others wait for their turn."""
+"""Further requests are queued."""
 DEADLINE: Final = 15.0
-"""Seconds for an answer, and for the turn before. A change waits for the register, which other hosts may change."""
+"""Includes time in the queue. A change must wait for the identity store, which other hosts may be changing."""
 _CONNECTING: Final = 1.0
-"""Seconds in which a service must send its challenge."""
+"""Includes the wait for the service's challenge."""
 _PAUSE: Final = 1.0
-"""Seconds in which a service that could not be reached is passed over."""
+"""An unreachable service is skipped for this long."""
 
 
 class IdentityClient:
-    """Sends requests to AWS STS and AWS IAM. Owned by one event loop."""
+    """Forwards AWS STS and IAM requests to an authentication service. Owned by one event loop."""
 
     def __init__(self, network: Network, identity: OperatorIdentity, address: str, remote: Sequence[str] = ()) -> None:
         """``remote`` has the addresses of services on other hosts."""
@@ -42,16 +42,16 @@ class IdentityClient:
         self._addresses = tuple(dict.fromkeys((address, *remote)))
         self._connections: dict[str, _Connection] = {}
         self._passed_over: dict[str, float] = {}
-        """Until when, in the loop's time, a service that could not be reached is not tried again."""
+        """For each unreachable service, the event loop time at which it may be tried again."""
         self._connecting = asyncio.Lock()
         self._turns = asyncio.Semaphore(MOST_UNANSWERED)
 
     def use(self, address: str, remote: Sequence[str] = ()) -> None:
-        """Replace the addresses. Requests in flight get their answers."""
+        """Replace the addresses. Requests in flight still get their responses."""
         self._addresses = tuple(dict.fromkeys((address, *remote)))
 
     async def ask(self, signed: AuthenticationRequest, body: bytes) -> IdentityAnswer:
-        """Return the answer for the client; raises PeerUnavailable if there is none."""
+        """Return the response for the client; raises PeerUnavailable if no service responds."""
         connection = None
         try:
             async with asyncio.timeout(DEADLINE), self._turns:
@@ -90,7 +90,7 @@ class IdentityClient:
 
 
 class _Connection(ChannelHandler):
-    """One connection: first the challenge, then answers in any order."""
+    """One connection to an authentication service, which sends a challenge and then responses in any order."""
 
     def __init__(self, identity: OperatorIdentity) -> None:
         self._identity = identity
@@ -136,14 +136,14 @@ class _Connection(ChannelHandler):
                     if not self._unanswered[answer.number].done():
                         self._unanswered[answer.number].set_result(answer)
                 case IdentityAnswer(number=number) if number <= self._number:
-                    pass  # nobody waits for it any more
+                    pass  # the caller has stopped waiting
                 case _:
                     self.close()
         except FormatError:
             self.close()
 
     def closed(self) -> None:
-        """Fail what waits."""
+        """Fail all pending requests."""
         self._channel = None
         error = PeerUnavailable("the authentication service closed the connection")
         unresolved: list[asyncio.Future[Any]] = [self.introduced, *self._unanswered.values()]

@@ -1,7 +1,7 @@
-"""Sends key-store requests of modules to the key store service.
+"""Sends the modules' key store requests to the key store service.
 
-One service is active at a time, on any of the hosts that the configuration names. A request goes to the next address
-only if the former one cannot have executed it, or if executing it twice is harmless.
+One instance of the service is active at a time, on any of the configured hosts. A request fails over to the next
+address only if the previous one cannot have executed it, or if executing it twice is harmless.
 """
 
 from collections.abc import Sequence
@@ -13,13 +13,13 @@ from keystead.transport.exchange import NotSentError, exchange
 
 
 class KeyStoreClient:
-    """Client of a region's key store service, which gives up on a key store before the deadline for its response."""
+    """Client of a region's key store service, whose own timeouts for key stores are shorter than this client's."""
 
     def __init__(self, network: Network, address: str, remote: Sequence[str] = ()) -> None:
-        """``address`` is empty if there is no key store service here; ``remote`` has addresses on other hosts."""
+        """``address`` is empty if this host has no key store service; ``remote`` lists addresses on other hosts."""
         self._network = network
         self._addresses = [place for place in dict.fromkeys((address, *remote)) if place]
-        """Beginning with the one that answered last."""
+        """The address that responded most recently comes first."""
 
     async def send_request(self, request: bytes) -> bytes:
         """Return the response; raises PeerUnavailable."""

@@ -1,4 +1,4 @@
-"""Gets the keys that the key stores' register rests under from an authentication service (``spec/register.md``)."""
+"""Fetches the keys that encrypt the key store registry from an authentication service (``spec/register.md``)."""
 
 import asyncio
 from collections.abc import Callable
@@ -15,7 +15,7 @@ from keystead.transport.authentication_dialogue import DEADLINE, Dialogue, verif
 
 
 class KeyStoreKeysClient:
-    """Asks the authentication service of this host, on a new connection each time."""
+    """Queries this host's authentication service, on a new connection each time."""
 
     def __init__(
         self,
@@ -25,7 +25,7 @@ class KeyStoreKeysClient:
         state: Callable[[], DomainState],
         randomness: Randomness,
     ) -> None:
-        """``key`` is that of the key store service; ``state`` lists the operators whose answers count."""
+        """``key`` is the key store service's operator key; ``state`` lists the operators that may respond."""
         self._network = network
         self._address = address
         self._key = key
@@ -33,10 +33,10 @@ class KeyStoreKeysClient:
         self._randomness = randomness
 
     async def ask(self) -> SealingKeys:
-        """Return the keys, newest first; none as long as the register of users has no keys of its own.
+        """Return the keys, newest first. There are none until the identity store has keys of its own.
 
-        Raises PeerUnavailable if the service does not answer: it may be of version 0.2, or not know this one. Raises
-        Refusal for a false answer.
+        Raises PeerUnavailable if the service does not respond, for example because it runs version 0.2 or does not know
+        this operator. Raises Refusal if the response is invalid.
         """
         recipient = RecipientKey.generate(self._randomness)
         connection = Dialogue(authentication.decode_at_key_store_service)

@@ -15,15 +15,14 @@ from keystead.identifiers import DomainId
 from keystead.transport.module_connection import ModuleConnection
 
 CONNECT_TIMEOUT: Final = 1.0
-"""Seconds to connect, and to attach the session."""
+"""Includes attaching the session."""
 STABLE: Final = 1.0
-"""Seconds after which a connection counts as a success, which resets the backoff."""
+"""A connection that lasts this long resets the backoff."""
 CALL_DEADLINE: Final = 5.0
-"""Seconds for a call."""
 
 
 class ClientOwner(Protocol):
-    """Sends frames over the connections of a client; called on the event loop."""
+    """Sends frames over a module client's connections, and receives their events on the event loop."""
 
     @property
     def domain(self) -> DomainId:
@@ -34,7 +33,7 @@ class ClientOwner(Protocol):
         """The session for new connections; None until there is one."""
 
     def usable(self) -> None:
-        """Handle a new connection."""
+        """Handle a new connection that is ready for frames."""
 
     def responded(self, connection: ModuleConnection, content: bytearray) -> None:
         """Handle a response frame. Raising a Refusal closes the connection."""
@@ -43,11 +42,14 @@ class ClientOwner(Protocol):
         """Retry the frames in flight on a closed connection."""
 
     def session_refused(self, session: Session) -> None:
-        """Handle that a module refused this session."""
+        """Handle a module's rejection of this session."""
 
 
 class ModuleClient:
-    """Keeps one module connected. Without an owner it can only make calls, also to modules without a domain."""
+    """Keeps one module connected.
+
+    Without an owner it has no session and can only make control calls, which also work on a module without a domain.
+    """
 
     def __init__(
         self,
@@ -58,9 +60,9 @@ class ModuleClient:
         *,
         deadline: float | None = CALL_DEADLINE,
     ) -> None:
-        """Prepare; ``run`` connects.
+        """Set up the client; ``run`` connects.
 
-        ``deadline`` is in seconds for each call; with None the caller limits the time itself.
+        ``timeout_seconds`` applies to each call; with None the caller must limit the time.
         """
         self.address = address
         self._network = network
@@ -103,21 +105,21 @@ class ModuleClient:
                 self._current.close()
 
     def renew(self) -> None:
-        """Replace the connection by one with the new session. The old one serves until then, and is drained."""
+        """Replace the connection with one that uses the new session. The old one serves until then, and is drained."""
         self._wanted.set()
 
     def leave(self) -> None:
-        """Drain the connection. The caller cancels ``run`` next."""
+        """Close the connection once its frames in flight are answered. The caller must cancel ``run`` next."""
         old, self._current = self._current, None
         self._connected.clear()
         if old is not None:
             old.drain()
 
     async def control(self, request: Request) -> Answer:
-        """Return the module's answer to a call, waiting for a connection if there is none.
+        """Make a control call and return the module's response, first waiting for a connection if there is none.
 
-        Raises the module's Refusal, or PeerUnavailable if it does not answer in time; then it is connected again. A
-        call is never repeated: the module may have executed it.
+        Raises the module's Refusal, or PeerUnavailable on a timeout, which also triggers a reconnect. A call is never
+        retried, because the module may have executed it.
         """
         connection = None
         try:
@@ -145,7 +147,7 @@ class ModuleClient:
             self._owner.lost(connection)
 
     async def _renewed(self) -> bool:
-        """Try to replace the connection by a new one; return whether that worked."""
+        """Try to replace the connection with a new one; return whether that succeeded."""
         fresh = ModuleConnection(self)
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT):

@@ -1,4 +1,4 @@
-"""One connection to a module: calls and frames, each answered in order."""
+"""One connection to a security module. It carries control calls and frames, each answered in order."""
 
 import asyncio
 from collections import deque
@@ -23,23 +23,23 @@ class ConnectionOwner(Protocol):
         """
 
     def ended(self, connection: "ModuleConnection") -> None:
-        """Handle the end of the connection, once. The frames in ``under_way`` were not answered."""
+        """Handle the end of the connection; called once. The frames left in ``in_flight`` were not answered."""
 
 
 class Frame(NamedTuple):
     """A frame in flight."""
 
     batch: list[Any]
-    """What the owner sent in it."""
+    """The owner's items that the frame carries."""
     sent_at: float
-    """Loop time."""
+    """In event loop time."""
 
 
 class ModuleConnection(ChannelHandler):
-    """Runs the session protocol over a channel. Every field is owned by the event loop that it was created on."""
+    """Runs the session protocol over a channel. Owned by the event loop that created it."""
 
     def __init__(self, owner: ConnectionOwner) -> None:
-        """Prepare; ``opened`` starts the protocol."""
+        """Set up the connection; ``opened`` starts the protocol."""
         self.under_way: deque[Frame] = deque()
         """The frames in flight, oldest first."""
         self.greeting: asyncio.Future[Greeting] = asyncio.get_running_loop().create_future()
@@ -52,7 +52,7 @@ class ModuleConnection(ChannelHandler):
 
     @property
     def live(self) -> bool:
-        """Whether calls may be made."""
+        """Whether control calls can be made."""
         return self._channel is not None and self._protocol.state not in {
             operator_connection.OperatorState.CONNECTING,
             operator_connection.OperatorState.CLOSED,
@@ -74,7 +74,7 @@ class ModuleConnection(ChannelHandler):
         return not self.under_way and self.open
 
     async def call(self, request: Request) -> Answer:
-        """Return the module's answer; raises its Refusal, or PeerUnavailable if the connection ends."""
+        """Make a control call and return the response; raises the module's Refusal, or PeerUnavailable."""
         return await self._answer_to(lambda: self._protocol.call(request))
 
     async def attach(self, session: Session, client_nonce: bytes) -> None:
@@ -82,7 +82,7 @@ class ModuleConnection(ChannelHandler):
         await self._answer_to(lambda: self._protocol.attach(session, client_nonce))
 
     def send_frame(self, batch: list[Any], content: Buffer, now: float) -> None:
-        """Send a frame with this content, which stands for the batch; only call this when ``open``."""
+        """Send ``content``, the encoded ``batch``, as a frame. Call this only while ``accepts_frames`` is true."""
         self.under_way.append(Frame(batch, now))
         try:
             frame = self._protocol.seal(content)
@@ -130,20 +130,20 @@ class ModuleConnection(ChannelHandler):
             self.close(refusal)
 
     def closed(self) -> None:
-        """Close."""
+        """Handle the peer's disconnect like ``close``."""
         self.close()
 
     def _process(self, message: Buffer) -> None:
         event = self._protocol.receive(message)
         if isinstance(event, operator_connection.Greeted):
-            if not self.greeting.done():  # nobody may wait for it any more
+            if not self.greeting.done():  # it is cancelled if the caller stopped waiting
                 self.greeting.set_result(event.greeting)
         elif isinstance(event, operator_connection.Answered):
             self._answered(event.answer)
         elif isinstance(event, operator_connection.FrameRefused):
             raise event.refusal.error()
         elif not self.under_way:
-            raise FormatError("a response without a frame in flight")
+            raise FormatError("received a response, but no frame is in flight")
         else:
             try:
                 self._owner.responded(self, event.content)

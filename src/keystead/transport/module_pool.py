@@ -1,16 +1,17 @@
-"""A front end's pool of modules: batches items into frames, and retries lost frames at another module.
+"""A front end's pool of security modules: batches items into frames, and retries lost frames on another module.
 
-Any module can execute any item. Items wait in one queue. A frame is sent on the next turn of the event loop if none is
-in flight, else when the previous one returns. So frames grow with the load, and a single item does not wait. As soon as
-WORTH_A_FRAME items wait they are sent anyway, as a second frame in flight: so both processes work at the same time
-instead of in turns. All frames go to one module, whose caches stay warm, until there is more work than it can do.
+An item is one KMS request with its key records, and any module can execute any item. Items wait in one queue. If no
+frame is in flight, one is sent on the next event loop iteration; otherwise it is sent when the previous frame returns.
+Frames therefore grow with the load, and a lone item does not wait. Once PIPELINE_THRESHOLD_ITEMS are waiting, they are
+sent as a second frame in flight, so that both processes work in parallel instead of taking turns. All frames go to one
+module, which keeps its caches warm, until it cannot keep up.
 
-Modules on this host come first, then those on other hosts, and last those that were slow or silent a short while ago:
-each such tier gets work only when the one before it is away or has enough.
+Modules are ranked in three tiers: those on this host, those on other hosts, and those that were recently slow or
+unresponsive. A tier gets work only when the tier before it is unavailable or busy.
 
-If a module does not answer within a second, its items go to another one. That is safe: modules are stateless towards
-customers, and repositories accept a change only once. A host that vanishes does not close its connections, so idle
-modules on other hosts are checked all the time.
+If a module does not respond within a second, its items go to another one. This is safe because modules keep no
+per-customer state, and repositories accept a change only once. A host that vanishes does not close its connections, so
+idle modules on other hosts are probed continuously.
 """
 
 import asyncio
@@ -51,74 +52,74 @@ class PendingItem(msgspec.Struct):
 
     item: Item
     digest: bytes
-    """SHA-256 of its body. The outcome has it too."""
+    """SHA-256 of the item's body, which its outcome must repeat."""
     voucher: bytes
-    """Operator key token under which its proof was made."""
+    """The operator key token under which the item's proof was made."""
     outcome: PendingReply[Outcome]
     due: int
-    """Number of the sweep at which the item fails."""
+    """The number of the sweep at which the item times out."""
     attempts: int = 0
 
 
 def encode(batch: Sequence[PendingItem], most: int) -> tuple[bytes, int]:
-    """Return the content of a frame with the first items of the batch, and their number.
+    """Encode the first items of the batch, and return the frame's content and the number of items in it.
 
-    These are as many as fit into about ``most`` bytes, and at least one.
+    The frame has as many items as fit into about ``max_bytes``, and at least one.
     """
     work = pack_work([(pending.item, pending.voucher) for pending in batch], most)
     return encode_work(work), len(work.items)
 
 
 def outcomes_for(batch: Sequence[PendingItem], content: Buffer) -> Outcomes:
-    """Return the outcomes in a response frame; raises FormatError unless each belongs to its item."""
+    """Decode the outcomes in a response frame; raises FormatError unless each matches its item."""
     decoded = decode_outcomes(content)
     if len(decoded.outcomes) != len(batch):
-        raise FormatError("not as many outcomes as items")
+        raise FormatError(f"the module returned {len(decoded.outcomes)} outcomes for {len(batch)} items")
     for pending, outcome in zip(batch, decoded.outcomes, strict=True):
         if outcome.request != pending.digest:
-            raise FormatError("an outcome of another request")
+            raise FormatError("the module returned the outcome of another request")
     return decoded
 
 
 DEADLINE: Final = 2.0
-"""Seconds after which an unanswered item fails."""
 UNANSWERED: Final = 1.0
-"""Seconds after which an unanswered frame goes to another module."""
+"""A frame that is unanswered for this long is resent to another module."""
 WORTH_A_FRAME: Final = 16
-"""Items that are sent at once, even as a second frame in flight to the same module."""
+"""This many waiting items are sent immediately, even as a second frame in flight to the same module."""
 SHARED: Final = 32
-"""Items that are sent to a second module while the first is busy; for fewer, one larger frame a little later is
-cheaper."""
+"""This many waiting items go to a second module while the first is busy.
+
+For fewer items, one larger frame slightly later is cheaper.
+"""
 FRAME_WAIT: Final = 0.005
-"""Seconds that fewer items wait for the frame in flight; then they go to another module."""
+"""How long fewer items than that wait for the frame in flight before they go to another module."""
 LATE: Final = 0.1
-"""Seconds after which a frame in flight no longer holds up other items, and its module is slow."""
+"""After this long in flight, a frame no longer holds up other items, and its module counts as slow."""
 CHECK_INTERVAL: Final = 0.5
-"""Seconds between two checks of the modules on other hosts."""
 FIRST_PENALTY: Final = 2.0
 LONGEST_PENALTY: Final = 64.0
-"""Seconds for which a slow module is used last. They double while it happens again and again."""
+"""A slow module is ranked last for a penalty period, which doubles each time that it is soon slow again."""
 MAX_ATTEMPTS: Final = 3
-"""Limit for sending one item: if it crashes modules, it must not crash all."""
+"""Limited so that an item that crashes modules cannot crash all of them."""
 MAX_CONTENT: Final = 8 * 1024 * 1024
-"""Limit for a frame's content in bytes, half of what a channel carries."""
+"""Half of a channel's maximum message size."""
 ENOUGH_CONTENT: Final = 256 * 1024
-"""Bytes from which on further items go into another frame: a module serves nobody else while it works on one."""
+"""Beyond this size, further items go into another frame, because a frame blocks its module for all other clients."""
 _SWEEP: Final = 0.1
 _SWEEPS: Final = round(DEADLINE / _SWEEP) + 1
 
 
 class _Penalty(msgspec.Struct, eq=False):
-    """The time for which a module is used last."""
+    """A period during which a slow module is ranked last."""
 
     seconds: float
     end: float
-    """Loop time."""
+    """In event loop time."""
     is_over: bool = False
 
 
 class ModulePool(ConnectedModules):
-    """The modules of one domain. Every field is owned by the event loop that ``run`` runs on."""
+    """Distributes items over the modules of one domain. Owned by the event loop that runs ``run``."""
 
     def __init__(
         self,
@@ -131,21 +132,21 @@ class ModulePool(ConnectedModules):
         remote: Sequence[str] = (),
         own: int | None = None,
     ) -> None:
-        """Prepare; ``run`` connects. ``remote`` has the addresses of modules on other hosts.
+        """Set up the pool; ``run`` connects. ``remote`` lists the addresses of modules on other hosts.
 
-        ``own`` is the place of the module on this host that it prefers, drawn by lot if nobody shares them out.
+        ``local_index`` selects the preferred module on this host. If it is None, one is chosen at random.
         """
         super().__init__(network, (*addresses, *remote), identity, view, clock, randomness)
         self._waiting: deque[PendingItem] = deque()
         self._busy: dict[ModuleConnection, None] = {}  # a dict, because a set would make simulations differ
         """Connections with frames in flight that further items wait for."""
         self._watched: dict[ModuleConnection, None] = {}
-        """Connections with frames in flight that nothing waits for: late ones, and those without items."""
+        """Connections with frames in flight that no item waits for: slow frames, and frames without items."""
         self._preferred = randomness.token(1)[0]
-        """Place of the preferred module on other hosts, by lot: their other front ends should prefer different ones."""
+        """Random, so that different front ends prefer different modules on other hosts."""
         self._own = self._preferred if own is None else own
         self._near = len(dict.fromkeys(addresses))
-        """Number of the modules on this host; they are the first ones."""
+        """Number of modules on this host. They come first in the list of modules."""
         self._penalties: dict[ModuleClient, _Penalty] = {}
         self._tiers: tuple[tuple[ModuleClient, ...], ...] = ()
         """The modules in the order in which they get work."""
@@ -154,10 +155,10 @@ class ModulePool(ConnectedModules):
         self._flush_is_due = False
         self._is_frame_late = False
         self._last_sent = 0.0
-        """Loop time at which the last frame was sent."""
+        """Event loop time at which the last frame was sent."""
         self._batches = metrics.Batches()
         self._waiting_since = 0.0
-        """Loop time at which the first waiting item came."""
+        """Event loop time at which the oldest waiting item arrived."""
         self._frame_timer: asyncio.TimerHandle | None = None
         self._sweeper: asyncio.TimerHandle | None = None
         self._became_ready = asyncio.Event()
@@ -171,18 +172,22 @@ class ModulePool(ConnectedModules):
         return session
 
     def samples(self, region: str) -> Iterator[metrics.Sample]:
-        """Return the samples of the region's modules."""
+        """Return the metric samples about the region's modules and batches."""
         yield from super().samples(region)
         yield from self._batches.samples(len(self._waiting), "modules", region)
 
     async def answers(self) -> bool:
-        """Return whether any connected module answers."""
+        """Return whether any connected module responds."""
         connections = [module.connection for module in self._modules]
-        asked = [asyncio.ensure_future(one.call(Identify())) for one in connections if one is not None and one.attached]
+        asked = [
+            asyncio.ensure_future(connection.call(Identify()))
+            for connection in connections
+            if connection is not None and connection.attached
+        ]
         try:
             for answer in asyncio.as_completed(asked, timeout=UNANSWERED):
                 with suppress(PeerUnavailable):
-                    with suppress(Refusal):  # a refusal is an answer too
+                    with suppress(Refusal):  # a refusal also shows that the module responds
                         await answer
                     return True
         except TimeoutError:
@@ -193,13 +198,13 @@ class ModulePool(ConnectedModules):
         return False
 
     async def answering(self) -> frozenset[ModuleId]:
-        """Return all modules that answer in time."""
+        """Return the IDs of all modules that respond in time."""
         connections = [module.connection for module in self._modules]
         found = await asyncio.gather(*[_identified(one) for one in connections if one is not None and one.attached])
         return frozenset(filter(None, found))
 
     async def run(self) -> None:
-        """Keep the connections and the session until cancelled; waiting items fail with PeerUnavailable then."""
+        """Maintain the connections and the session until cancelled, then fail waiting items with PeerUnavailable."""
         checking = asyncio.create_task(self._check_remote())
         try:
             await super().run()
@@ -216,7 +221,7 @@ class ModulePool(ConnectedModules):
             self._waiting.clear()
 
     def use(self, addresses: Sequence[str], remote: Sequence[str] = ()) -> None:
-        """Replace the addresses. Modules that are removed still answer the frames in flight."""
+        """Replace the addresses. Frames in flight to removed modules still complete."""
         super().use(addresses, remote)
         self._near = len(dict.fromkeys(addresses))
         self._penalties = {module: one for module, one in self._penalties.items() if module in self._modules.now}
@@ -229,13 +234,13 @@ class ModulePool(ConnectedModules):
             await self._became_ready.wait()
 
     def submit(self, item: Item, voucher: bytes, digest: bytes = b"") -> PendingReply[Outcome]:
-        """Send an item to a module, and return its outcome, which must be awaited.
+        """Queue an item for a module, and return its outcome, which must be awaited.
 
-        ``voucher`` is the operator key token under which the item's proof was made, ``digest`` the SHA-256 of the
-        item's body, if the caller has it.
+        ``voucher`` is the operator key token under which the item's proof was made. ``digest`` is the SHA-256 of the
+        item's body, if the caller has already computed it.
 
-        Awaiting raises PeerUnavailable if no module answers within DEADLINE, and LimitExceededException if the item is
-        too large, which only many grants can make it.
+        Awaiting raises PeerUnavailable if no module responds within ITEM_TIMEOUT_SECONDS, and LimitExceededException if
+        the item is too large, which can happen only if its keys have many grants.
         """
         outcome: PendingReply[Outcome] = PendingReply()
         if not self._waiting:
@@ -258,8 +263,11 @@ class ModulePool(ConnectedModules):
         self._send_without_items([module.connection for module in self._modules.now], content)
 
     async def control(self, request: Request) -> Answer:
-        """Return the first answer of a connected module; raises the Refusal of the last one, or PeerUnavailable."""
-        failure: KeysteadError = PeerUnavailable("no module can be asked")
+        """Try a control call on each connected module in turn, and return the first response.
+
+        Raises the last module's Refusal, or PeerUnavailable.
+        """
+        failure: KeysteadError = PeerUnavailable("no module is connected")
         for module in [one for one in self._modules if one.connection is not None]:
             try:
                 return await module.control(request)
@@ -282,7 +290,7 @@ class ModulePool(ConnectedModules):
             pending.outcome.resolve(outcome)
 
     def lost(self, connection: ModuleConnection) -> None:
-        """Queue the items in flight on a closed connection again, first."""
+        """Put a closed connection's items in flight back at the front of the queue."""
         self._busy.pop(connection, None)
         self._watched.pop(connection, None)
         asked = [pending for frame in connection.under_way for pending in frame.batch if not pending.outcome.done()]
@@ -328,7 +336,7 @@ class ModulePool(ConnectedModules):
         self._tiers = tuple([tuple(tier) for tier in (*tiers, last) if tier])
 
     def _penalize(self, connection: ModuleConnection) -> None:
-        """Use a slow module last for a while, unless it is already: even if it answers soon, it may be slow again."""
+        """Rank a slow module last for a while, unless it already is. Even if it responds soon, it may be slow again."""
         loop = asyncio.get_running_loop()
         now = loop.time()
         for module in self._modules.now:
@@ -345,7 +353,7 @@ class ModulePool(ConnectedModules):
         self._rank()
 
     async def _check_remote(self) -> None:
-        """Send empty frames to the modules on other hosts until cancelled, so that ``_sweep`` notices silent ones."""
+        """Send empty frames to modules on other hosts until cancelled, so that ``_sweep`` detects unresponsive ones."""
         nothing = encode_work(Work((), (), ()))
         while True:
             await asyncio.sleep(CHECK_INTERVAL)
@@ -353,7 +361,7 @@ class ModulePool(ConnectedModules):
             self._send_without_items([one for one in connections if one is not None and one.idle], nothing)
 
     def _send_without_items(self, connections: Iterable[ModuleConnection | None], content: bytes) -> None:
-        """Send a frame whose answer nothing waits for, over those connections that are open."""
+        """Send a frame on each connection that accepts frames, without waiting for the responses."""
         loop = asyncio.get_running_loop()
         for connection in connections:
             if connection is not None and connection.open:
@@ -363,7 +371,7 @@ class ModulePool(ConnectedModules):
                     self._sweeper = loop.call_later(_SWEEP, self._sweep)
 
     def _check_frame(self) -> None:
-        """Allow another module if the frame in flight is late."""
+        """Allow waiting items to go to another module once the frame in flight has taken too long."""
         self._frame_timer = None
         if not (self._waiting and self._busy):
             return
@@ -376,7 +384,7 @@ class ModulePool(ConnectedModules):
             self._flush()
 
     def _next_batch(self) -> list[PendingItem]:
-        """Take the oldest items until they are worth MAX_ITEMS requests: large batches travel apart."""
+        """Take the oldest items until they add up to MAX_ITEMS requests, so large batches travel separately."""
         waiting, taken, size = self._waiting, list[PendingItem](), 0
         while waiting and size < MAX_ITEMS:
             taken.append(waiting.popleft())
@@ -400,7 +408,7 @@ class ModulePool(ConnectedModules):
         connection.send_frame(batch, content, self._last_sent)
 
     def _sweep(self) -> None:
-        """Fail overdue items, and close connections to modules that do not answer."""
+        """Fail overdue items, and close the connections to unresponsive modules."""
         self._sweeps += 1
         loop = asyncio.get_running_loop()
         self._close_silent(loop.time())
@@ -413,7 +421,7 @@ class ModulePool(ConnectedModules):
         self._sweeper = loop.call_later(_SWEEP, self._sweep) if is_needed else None
 
     def _close_silent(self, now: float) -> None:
-        """Close connections with an unanswered frame, and let no item wait for late ones."""
+        """Close connections whose frame has timed out, and stop items from waiting for slow frames."""
         silent = []
         for connection in self._busy | self._watched:
             waited = now - connection.under_way[0].sent_at if connection.under_way else 0.0
@@ -425,12 +433,12 @@ class ModulePool(ConnectedModules):
                 self._watched.pop(connection, None)
             if waited >= UNANSWERED:
                 silent.append(connection)
-        for connection in silent:  # only now, so that none of them gets the items of another
+        for connection in silent:  # after the loop above, so that none of them receives another's requeued items
             connection.close(PeerUnavailable("the module did not answer in time"))
 
 
 async def _identified(connection: ModuleConnection) -> ModuleId | None:
-    """Return the id of the module; None if it does not answer in time."""
+    """Return the module's ID, or None if it does not respond in time."""
     try:
         async with asyncio.timeout(UNANSWERED):
             await connection.call(Identify())
@@ -440,13 +448,13 @@ async def _identified(connection: ModuleConnection) -> ModuleId | None:
 
 
 def _rotated(modules: Sequence[ModuleClient], places: int) -> Sequence[ModuleClient]:
-    """Return the modules, beginning at another one."""
+    """Return the modules rotated left by ``offset``."""
     start = places % len(modules) if modules else 0
     return (*modules[start:], *modules[:start])
 
 
 def _idle(modules: Sequence[ModuleClient]) -> ModuleConnection | None:
-    """Return the first connection that is idle, but for frames without items that are not late."""
+    """Return the first connection that is idle, ignoring recently sent frames without items."""
     for module in modules:
         connection = module.connection
         if connection is not None and (connection.idle or (connection.open and _is_only_told(connection))):
@@ -461,7 +469,7 @@ def _is_only_told(connection: ModuleConnection) -> bool:
 
 
 def _pipelined(modules: Sequence[ModuleClient]) -> ModuleConnection | None:
-    """Return the first connection with one frame in flight that is not late."""
+    """Return the first connection that has exactly one frame in flight, sent recently."""
     now = asyncio.get_running_loop().time()
     for module in modules:
         connection = module.connection
@@ -482,7 +490,9 @@ def _fail_overdue(batch: Sequence[PendingItem], sweeps: int) -> None:
 
 
 def _too_large() -> ServiceError:
-    return ServiceError("LimitExceededException", "The keys of this request have too many grants for one request.")
+    return ServiceError(
+        "LimitExceededException", "The keys in this request have too many grants to be processed in one request."
+    )
 
 
 def _fail(pending: PendingItem, why: str) -> None:

@@ -1,4 +1,4 @@
-"""Monitoring sockets: a process sends a report to whoever connects, and reads nothing."""
+"""Monitoring sockets: a process sends its status report to any client that connects, and reads nothing."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
@@ -9,7 +9,7 @@ from keystead.core.protocols.monitoring import REPORTS, Report
 from keystead.errors import FormatError, PeerUnavailable
 
 DEADLINE: Final = 3.0
-"""Seconds in which a process must report. The checks of a front end take up to two."""
+"""A front end's health checks can take up to two seconds."""
 
 ReadReport: TypeAlias = Callable[[], Awaitable[Report]]
 
@@ -23,14 +23,14 @@ class ReportSender(ChannelHandler):
         self._sending: asyncio.Task[None] | None = None
 
     def opened(self, channel: Channel) -> None:
-        """Send the report as soon as it is there."""
+        """Send the report as soon as it is ready."""
         self._sending = asyncio.get_running_loop().create_task(self._send(channel))
 
     def received(self, message: Buffer) -> None:
-        """Ignore it: there is nothing to ask."""
+        """Ignore the message, because monitoring sockets take no requests."""
 
     def closed(self) -> None:
-        """Stop."""
+        """Cancel the report."""
         if self._sending is not None:
             self._sending.cancel()
 
@@ -58,7 +58,7 @@ async def read_report(network: Network, address: str) -> Report:
 
 
 async def read_reports(network: Network, addresses: Mapping[str, str]) -> dict[str, Report | None]:
-    """Return the reports of the processes at these addresses, by the same names; None if a process does not answer."""
+    """Return each named process's report, or None for a process that does not respond."""
 
     async def read(address: str) -> Report | None:
         try:
@@ -86,7 +86,7 @@ class _Receiver(ChannelHandler):
             self.report.set_exception(error)
 
     def closed(self) -> None:
-        """Fail unless there is a report."""
+        """Fail unless the report has arrived."""
         if not self.report.done():
             self.report.set_exception(PeerUnavailable("the process closed the connection without a report"))
             self.report.exception()  # marks it as retrieved, in case nobody awaits it

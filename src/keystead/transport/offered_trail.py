@@ -1,4 +1,7 @@
-"""Gives an audit trail to the archiver, and removes parts that it has archived (``spec/audit-archive.md``)."""
+"""Serves a process's audit trail to the archiver, and removes archived audit files (``spec/audit-archive.md``).
+
+The protocol calls an audit file a *part*.
+"""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -13,46 +16,46 @@ from keystead.errors import FormatError, NotArchived, NotWrittenDown, PartUnavai
 from keystead.primitives.openssh import OperatorPublic
 
 PART_AGE: Final = 60_000
-"""Milliseconds after its first use in which a part is finished, so that it can be archived."""
+"""An audit file is finished this long after its first record, so that it can be archived."""
 
 
 class OfferedTrail(Protocol):
-    """The trail of the process that offers it."""
+    """The audit trail of the process that serves it."""
 
     @property
     def author(self) -> Author:
-        """Who signs it."""
+        """The signer of the audit trail."""
 
     @property
     def finished(self) -> int:
-        """Number of the last part that does not change any more; 0 if there is none."""
+        """Number of the newest audit file that will not change again; 0 if there is none."""
 
     def finish_older(self, moment: int) -> None:
-        """End the current part if its first use is older than this moment; raises NotWrittenDown."""
+        """Finish the current audit file if its first record is older than ``moment``; raises NotWrittenDown."""
 
     def is_needed(self, part: int) -> bool:
-        """Return whether its author needs a part to continue after a restart."""
+        """Return whether the author needs this audit file to continue the trail after a restart."""
 
     def usage(self) -> LogUsage:
-        """Return the oldest part, and the disk space that is used and free."""
+        """Return the oldest audit file's number, and the used and free disk space."""
 
     def read(self, part: int, start: int, size: int) -> bytes:
-        """Return a piece of a finished part; raises PartUnavailable, OSError."""
+        """Return a byte range of a finished audit file; raises PartUnavailable, OSError."""
 
     def remove(self, part: int, digest: bytes) -> None:
-        """Remove the oldest part, which must end with this digest; raises NotArchived, NotWrittenDown, OSError."""
+        """Remove the oldest audit file, which must end with ``digest``; raises NotArchived, NotWrittenDown, OSError."""
 
 
 class Terms(msgspec.Struct, frozen=True):
-    """On which terms parts leave the disk."""
+    """The conditions under which audit files are removed from the disk."""
 
     archiver: OperatorPublic | None
-    """Signs acknowledgements; without one, no part is ever removed."""
+    """The archiver's key, which verifies acknowledgements. Without it, no audit file is ever removed."""
     retention: archiving.Retention
 
 
 class ArchiverConnection(ChannelHandler):
-    """Serves one connection. The file mode of the socket decides who may connect."""
+    """Serves one connection from the archiver. The socket's file mode decides who may connect."""
 
     def __init__(
         self,
@@ -62,7 +65,7 @@ class ArchiverConnection(ChannelHandler):
         refused: Callable[[Refusal], object],
         removed: Callable[[int], object],
     ) -> None:
-        """``refused`` and ``removed`` log what was refused to the archiver, and the number of a part that is gone."""
+        """``on_rejected`` logs a rejected request, and ``on_removed`` the number of a removed audit file."""
         self._trail = trail
         self._clock = clock
         self._terms = terms
@@ -75,7 +78,7 @@ class ArchiverConnection(ChannelHandler):
         self._channel = channel
 
     def received(self, message: Buffer) -> None:
-        """Answer a request."""
+        """Respond to a request."""
         if self._channel is None:
             return
         try:
@@ -87,7 +90,7 @@ class ArchiverConnection(ChannelHandler):
         self._channel.send(archiving.ANSWERS.encode(answer))
 
     def closed(self) -> None:
-        """Forget the channel."""
+        """Drop the channel."""
         self._channel = None
 
     def _refuse(self, refusal: Refusal) -> archiving.TrailRefused:
@@ -104,11 +107,11 @@ class ArchiverConnection(ChannelHandler):
                 self._remove(request)
                 return archiving.PartRemoved()
             case _:
-                raise FormatError("only modules answer that")
+                raise FormatError("only security modules support this request")
 
     def _status(self) -> archiving.TrailStatus:
         trail, now = self._trail, self._clock.now()
-        with suppress(NotWrittenDown):  # on a full disk, removing older parts makes room
+        with suppress(NotWrittenDown):  # on a full disk, removing older files frees space
             trail.finish_older(now - PART_AGE)
         usage = trail.usage()
         may_go = self._terms.archiver is not None and not trail.is_needed(usage.oldest)
@@ -116,13 +119,13 @@ class ArchiverConnection(ChannelHandler):
         return archiving.TrailStatus(trail.author, usage.oldest, trail.finished, is_due)
 
     def _remove(self, request: archiving.RemovePart) -> None:
-        """Remove a part; raises SignatureError, NotArchived, NotWrittenDown."""
+        """Remove an acknowledged audit file; raises SignatureError, NotArchived, NotWrittenDown."""
         if self._terms.archiver is None:
             raise SignatureError("the configuration names no archiver")
         stated = archiving.verify_acknowledgement(request, self._terms.archiver)
         if stated.module != self._trail.author:
             raise NotArchived("the acknowledgement is for another trail")
         if not self._terms.retention.is_over(self._trail.usage(), self._clock.now()):
-            raise NotArchived("the part has to stay on this disk for longer")
+            raise NotArchived("the retention period of this audit file has not ended")
         self._trail.remove(stated.part, stated.digest)
         self._removed(stated.part)

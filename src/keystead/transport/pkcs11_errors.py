@@ -1,6 +1,7 @@
-"""What the return values of PKCS #11 libraries mean for a session (version 3.1 of the standard, section 5.1).
+"""Classifies PKCS #11 return values by their effect on a session (version 3.1 of the standard, section 5.1).
 
-All others, such as CKR_MECHANISM_INVALID, mean that the device cannot or must not do this, so a retry is useless.
+Any value not listed here, such as CKR_MECHANISM_INVALID, means that the device cannot or will not perform the
+operation, so a retry is useless.
 """
 
 from typing import Final
@@ -13,7 +14,7 @@ PASSING: Final = (
     exceptions.FunctionFailed,
     exceptions.HostMemory,
 )
-"""Transient: the same call may succeed later in the same session."""
+"""The same call may succeed later in the same session."""
 LOST: Final = (
     exceptions.AnotherUserAlreadyLoggedIn,
     exceptions.DeviceError,
@@ -32,11 +33,11 @@ LOST: Final = (
     exceptions.UserAlreadyLoggedIn,
     exceptions.UserNotLoggedIn,
 )
-"""The session, or the library's state of the token, is lost."""
+"""The session, or the library's state for the token, is lost."""
 _UNSPECIFIC: Final = (exceptions.GeneralError, exceptions.PKCS11Error)
 """Exactly these types, not their subclasses, stand for CKR_GENERAL_ERROR and for unknown return values."""
 
 
 def is_lost(error: exceptions.PKCS11Error) -> bool:
-    """Return whether the session is lost, or may be."""
+    """Return whether the error means that the session is, or may be, lost."""
     return isinstance(error, LOST) or type(error) in _UNSPECIFIC

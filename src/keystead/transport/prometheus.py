@@ -19,13 +19,13 @@ LOOPBACK: Final = "127.0.0.1"
 _BUCKETS: Final = (*map(floatToGoString, BOUNDS), "+Inf")
 
 Reports = Mapping[str, Report | None]
-"""What processes report, by name; None for one that does not answer. A process without a name has no label for it."""
+"""Reports by process name; None for a process that did not respond. An empty name omits the ``process`` label."""
 
 
 def serve(port: int, read: Callable[[], Coroutine[Any, Any, Reports]], host: str = LOOPBACK) -> Callable[[], None]:
-    """Serve metrics on a port, and return the function that stops it; raises OperatorError.
+    """Serve metrics on a port, and return a function that stops the server; raises OperatorError.
 
-    ``read`` runs on the present event loop, which owns what it reads.
+    ``read`` runs on the current event loop, which owns the data that it reads.
     """
     registry = CollectorRegistry()
     registry.register(_Reader(read, asyncio.get_running_loop()))
@@ -33,7 +33,7 @@ def serve(port: int, read: Callable[[], Coroutine[Any, Any, Reports]], host: str
         server, thread = start_http_server(port, host, registry)
     except OSError as error:
         raise OperatorError(
-            f"cannot serve metrics at port {port}: {error.strerror}", "choose another port for them"
+            f"cannot serve metrics at port {port}: {error.strerror}", "choose another metrics port"
         ) from None
 
     def stop() -> None:
@@ -45,7 +45,7 @@ def serve(port: int, read: Callable[[], Coroutine[Any, Any, Reports]], host: str
 
 
 class _Reader(Collector):
-    """Reads the metrics in the threads of the HTTP server."""
+    """Collects the metrics from the HTTP server's threads."""
 
     def __init__(self, read: Callable[[], Coroutine[Any, Any, Reports]], loop: asyncio.AbstractEventLoop) -> None:
         self._read = read
@@ -57,10 +57,10 @@ class _Reader(Collector):
 
 
 def families(reports: Reports) -> Iterator[Family]:
-    """Return the metrics of all processes.
+    """Yield the Prometheus metric families of all processes.
 
-    What a process reports is not trusted: metrics that the catalogue does not have, or not with these labels, are left
-    out. They may also be those of another version.
+    Reports are not trusted: a sample is dropped if the catalog lacks its metric or defines other labels for it. Such
+    samples can also come from a process of another version.
     """
     found: dict[str, list[tuple[dict[str, str], Sample]]] = {}
     for process, report in reports.items():

@@ -1,4 +1,4 @@
-"""Has the authentication service seal the records of buckets under its newest key."""
+"""Requests that the authentication service reseal bucket records under its newest key."""
 
 import asyncio
 from collections.abc import Sequence
@@ -14,9 +14,9 @@ from keystead.transport.session_keeper import OperatorIdentity
 async def renew_records(
     network: Network, address: str, identity: OperatorIdentity, generation: int, records: Sequence[tuple[str, bytes]]
 ) -> authentication.RenewedRecords:
-    """Return the records that replace these; see ``RenewRecords``.
+    """Return the resealed records; see ``RenewRecords``. Raises PeerUnavailable.
 
-    The connection is a new one, because a service of version 0.2 closes it. Raises PeerUnavailable then, too.
+    Each call uses a new connection, because a service of version 0.2 closes the connection on this request.
     """
     dialogue = Dialogue(authentication.decode_at_storage_service)
     try:
@@ -28,7 +28,7 @@ async def renew_records(
                 authentication.RenewRecords(generation, tuple(records)), authentication.RenewedRecords
             )
             if len(answer.records) != len(records):
-                raise FormatError("the authentication service answered another number of records")
+                raise FormatError("the authentication service returned the wrong number of records")
             return answer
     except TimeoutError:
         raise PeerUnavailable("the authentication service does not answer") from None

@@ -1,4 +1,4 @@
-"""Gets the register of principals, and its key, from an authentication service on another host."""
+"""Fetches the identity store, and its key, from the authentication service on another host."""
 
 import asyncio
 from collections.abc import Callable
@@ -18,15 +18,15 @@ from keystead.transport.session_keeper import OperatorIdentity
 
 
 class NewerRegister(NamedTuple):
-    """A register that is newer than that of this host, or at least another one."""
+    """An identity store that is newer than this host's, or at least differs from it."""
 
     sealed: bytes
     key: Secret | None
-    """The key that it rests under, if this host lacks it."""
+    """The key that encrypts the store, if this host does not have it."""
 
 
 class RegisterClient:
-    """Asks the authentication service of another host for a newer register, again and again on one connection."""
+    """Polls another host's authentication service for a newer identity store, reusing one connection."""
 
     def __init__(
         self,
@@ -36,7 +36,7 @@ class RegisterClient:
         state: Callable[[], DomainState],
         randomness: Randomness,
     ) -> None:
-        """``state`` returns the newest state of the domain, which lists the operators whose answers count."""
+        """``state`` returns the newest domain state, which lists the operators whose responses are trusted."""
         self._network = network
         self._address = address
         self._identity = identity
@@ -47,10 +47,11 @@ class RegisterClient:
         self._challenge = b""
 
     async def ask(self, generation: int, known: bytes, fingerprint: bytes | None = None) -> NewerRegister | None:
-        """Return the register of the other host if it is newer than this ``generation``, or has another fingerprint.
+        """Return the other host's identity store if it is newer than ``generation`` or has a different fingerprint.
 
-        ``known`` is the id of the key that this host has. Raises PeerUnavailable if the service does not answer: it may
-        be of version 0.2, or not know this one yet. Raises Refusal for a false answer.
+        ``known_key_id`` identifies the key that this host has. Raises PeerUnavailable if the service does not respond,
+        for example because it runs version 0.2 or does not know this operator yet. Raises Refusal if the response is
+        invalid.
         """
         nonce = self._randomness.token(authentication.CHALLENGE_SIZE)
         try:
@@ -67,7 +68,7 @@ class RegisterClient:
         return self._opened(answer) if answer.register else None
 
     def close(self) -> None:
-        """Close the connection; the next question opens another one."""
+        """Close the connection; the next request opens a new one."""
         if self._connection is not None:
             self._connection.close()
         self._connection = None
@@ -93,7 +94,7 @@ class RegisterClient:
         return replace(request, signature=signature)
 
     def _verified(self, answer: authentication.NewestRegister, nonce: bytes) -> authentication.NewestRegister:
-        """Return the answer; raises a Refusal unless an authentication service of the domain gave it."""
+        """Return the response; raises a Refusal unless one of the domain's authentication services signed it."""
         verify_answer(self._state(), answer.operator, Label.NEWEST_REGISTER, answer.signed(nonce), answer.signature)
         return answer
 
@@ -101,5 +102,5 @@ class RegisterClient:
         if not answer.key:
             return NewerRegister(answer.register, None)
         key = self._recipient.open(Label.REGISTER_KEY.value, answer.key)
-        self._recipient = RecipientKey.generate(self._randomness)  # so that nobody opens a recorded answer later
+        self._recipient = RecipientKey.generate(self._randomness)  # so a recorded response cannot be decrypted later
         return NewerRegister(answer.register, key)

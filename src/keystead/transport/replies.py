@@ -1,8 +1,7 @@
-"""Lets a coroutine per request await replies without a task or future of its own.
+"""Lets each request's coroutine await replies without its own task or future.
 
-Requests travel to other processes in batches. When the replies of a batch arrive, ``PendingReply.resolve`` resumes the
-coroutine of each request directly. Tasks and futures would cost a front end a tenth of its processor time
-(``docs/adr/0031``).
+Requests travel to other processes in batches. When the replies to a batch arrive, ``PendingReply.resolve`` resumes each
+request's coroutine directly. Tasks and futures would cost a front end a tenth of its CPU time (``docs/adr/0031``).
 """
 
 import asyncio
@@ -19,20 +18,20 @@ _PENDING: Final = object()
 
 
 class PendingReply(msgspec.Struct, Generic[T], eq=False):
-    """A reply that has yet to arrive. Awaited once, by a coroutine that ``start`` runs or by any task."""
+    """A reply that has not arrived yet. Await it once, from a task or a coroutine run by ``run_without_task``."""
 
     _result: Any = _PENDING
     _coroutine: RequestCoroutine | None = None
-    """What waits for this reply, if it has no task."""
+    """The waiting coroutine, if it has no task."""
     _waiter: asyncio.Future[None] | None = None
-    """What a task awaits instead."""
+    """The future to resolve, if a task is waiting."""
 
     def done(self) -> bool:
-        """Whether the reply has arrived."""
+        """Return whether the reply has arrived."""
         return self._result is not _PENDING
 
     def resolve(self, result: T | Exception) -> None:
-        """Set the result or error, and resume what waits for it. Further calls are ignored. Never raises."""
+        """Set the result or error, and resume the waiter. Further calls are ignored. Never raises."""
         if self._result is not _PENDING:
             return
         self._result = result
@@ -56,9 +55,9 @@ class PendingReply(msgspec.Struct, Generic[T], eq=False):
 
 
 def start(coroutine: RequestCoroutine) -> None:
-    """Run a coroutine until it awaits a ``PendingReply``, which resumes it; after anything else it is a task.
+    """Run a coroutine until it awaits a ``PendingReply``, which later resumes it.
 
-    The coroutine must not raise.
+    If it awaits anything else, it continues in a new task. The coroutine must not raise.
     """
     previous, _running.coroutine = _running.coroutine, coroutine
     try:
@@ -74,13 +73,13 @@ def start(coroutine: RequestCoroutine) -> None:
 
 
 async def in_task() -> None:
-    """Continue in a task, as ``asyncio.timeout`` and others require; do nothing if this is a task already."""
+    """Move the calling coroutine into a task, which ``asyncio.timeout`` and others require, unless it has one."""
     if _running.coroutine is not None:
         await asyncio.sleep(0)
 
 
 class _Running:
-    """The coroutine that ``start`` is running."""
+    """Tracks the coroutine that ``run_without_task`` is currently running."""
 
     __slots__ = ("coroutine", "tasks")
 
@@ -98,7 +97,7 @@ async def _finish(coroutine: RequestCoroutine, awaited: object) -> None:
 
 
 class _Remainder:
-    """The rest of a coroutine that was started without a task. The event loop handles what it awaits."""
+    """An awaitable that continues a coroutine started without a task, passing what it awaits to the event loop."""
 
     __slots__ = ("_awaited", "_coroutine")
 
@@ -112,7 +111,7 @@ class _Remainder:
             while True:
                 try:
                     yield awaited
-                except BaseException as error:  # noqa: BLE001 - such as that the task is cancelled
+                except BaseException as error:  # noqa: BLE001 - such as the task's cancellation
                     awaited = self._coroutine.throw(error)
                 else:
                     awaited = self._coroutine.send(None)

@@ -18,9 +18,9 @@ from keystead.primitives.openssh import OperatorKey
 from keystead.transport.module_client import ModuleClient
 
 CHECK_INTERVAL: Final = 1.0
-"""Seconds between two checks of the clock, which may have been set, and of the domain."""
+"""How often to check for a change of the domain or of the system clock."""
 GRACE: Final = 30_000
-"""Milliseconds after which every module should accept a session that one of them granted."""
+"""After this long, every module should accept a session that one of them granted."""
 
 
 class DomainView(Protocol):
@@ -32,12 +32,12 @@ class DomainView(Protocol):
 
     @property
     def state(self) -> DomainState:
-        """The state in that token. The members' identities are trusted."""
+        """The domain state in that token. Its members' identity keys are trusted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperatorIdentity:
-    """Which operator this process is."""
+    """The operator ID and signing key of this process."""
 
     operator: OperatorId
     key: OperatorKey = field(repr=False)
@@ -54,7 +54,7 @@ class SessionKeeper:
         randomness: Randomness,
         changed: Callable[[], None],
     ) -> None:
-        """``changed`` is called after each new session."""
+        """``on_new_session`` is called after each new session is negotiated."""
         self._identity = identity
         self._domain = domain
         self._clock = clock
@@ -65,22 +65,23 @@ class SessionKeeper:
 
     @property
     def session(self) -> Session | None:
-        """The current session; None if it has expired, was refused, or was never granted."""
+        """The current session; None if it has expired, was rejected, or was never granted."""
         session = self._session
         if session is None or self._discarded.is_set() or session.expires <= self._clock.now():
             return None
         return session
 
     def discard(self, session: Session, *, in_use: bool) -> None:
-        """Replace a session that a module refused.
+        """Replace a session that a module rejected.
 
-        A session that another module accepts is kept for GRACE, since the refusing module may only be behind.
+        If another module accepts the session (``in_use``), it is kept for SESSION_GRACE_PERIOD_MS, because the
+        rejecting module may just be lagging behind.
         """
         if session is self._session and not (in_use and self._clock.now() - session.begun < GRACE):
             self._discarded.set()
 
     async def run(self, clients: Iterable[ModuleClient]) -> None:
-        """Keep a session until cancelled, negotiated over any of the clients."""
+        """Maintain a session until cancelled, negotiating it through any of the clients."""
         backoff = Backoff(jitter=self._randomness)
         while True:
             try:
@@ -97,7 +98,7 @@ class SessionKeeper:
                 await asyncio.sleep(backoff.next_delay())
 
     async def _negotiated(self, clients: Iterable[ModuleClient]) -> Session:
-        """Return a session from the first module that grants one; raises the error of the last."""
+        """Return a session from the first module that grants one; raises the last module's error if none does."""
         failure: KeysteadError = PeerUnavailable("no module is connected")
         for client in clients:
             if client.greeting is None:
@@ -126,9 +127,9 @@ class SessionKeeper:
         return offered.accepted(answer.accept, members, self._clock.now())
 
     async def _wait_until_due(self, session: Session) -> bool:
-        """Return True when the session is due for renewal, or False as soon as it must be replaced.
+        """Return True when the session is due for renewal, or False as soon as it must be replaced early.
 
-        That is if a module refused it, or if it is sealed under an old domain key, which will be retired.
+        It must be replaced if a module rejected it, or if it is sealed under an old domain key, which will be retired.
         """
         while (left := (session.due - self._clock.now()) / 1000) > 0:
             if self._is_outdated(session):

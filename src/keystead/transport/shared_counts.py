@@ -1,7 +1,7 @@
-"""Counts the requests of all front ends of a host, in memory that they share.
+"""Counts the requests of all front ends on a host in shared memory, to enforce request quotas.
 
-The kernel's lock on a part of a file keeps two processes from counting at the same time. It ends with the process that
-holds it, so one that is killed holds up nobody, and what was counted stays.
+A byte-range file lock stops two processes from updating a count at the same time. The kernel releases the lock when its
+holder exits, so a killed process blocks no other, and the counts survive.
 """
 
 import fcntl
@@ -19,25 +19,25 @@ _SIZE: Final = 8
 
 
 class SharedCounts:
-    """Counts of several processes. Create it before they are forked.
+    """A fixed-size hash table of request counts. Create it before the processes are forked.
 
-    An account and its quota have their place in a group of a few. If all of them are in use, the one forgotten is that
-    which has asked for least, and may ask for a little more than its rate.
+    Each account and quota hashes to a bucket of a few slots. If the bucket is full, the entry that has used the least
+    of its quota is evicted, and its account may then slightly exceed its rate.
     """
 
     def __init__(self) -> None:
-        """Start without requests."""
+        """Start with no requests counted."""
         self._file = os.memfd_create("requests")
         size = _GROUPS * _PER_GROUP * _SIZE
         os.ftruncate(self._file, 2 * size)
         shared = memoryview(mmap(self._file, 2 * size))
         self._marks: memoryview[int] = shared[:size].cast("q")
-        """Whose place it is: the hash, which is alike in all forks and which nobody outside can choose."""
+        """The hash of each slot's quota key. It is the same in all forked processes, and clients cannot choose it."""
         self._due: memoryview[float] = shared[size:].cast("d")
-        """States of quotas, as ``core.operations.quotas.spend`` returns them."""
+        """Each slot's quota state, as computed by ``core.operations.quotas``."""
 
     def spend(self, counted: Hashable, now: float, rate: float) -> bool:
-        """Count a request; return False, and count nothing, if that exceeds the rate."""
+        """Count a request, or return False without counting it if that would exceed ``rate``."""
         if rate == inf:
             return True
         mark = hash(counted)
@@ -55,7 +55,7 @@ class SharedCounts:
             fcntl.lockf(self._file, fcntl.LOCK_UN, 1, group)
 
     def _place(self, mark: int, start: int) -> int:
-        """Return the place of a mark, or else the one that can be forgotten first."""
+        """Return the slot with this hash, or else the best slot to evict."""
         places = range(start, start + _PER_GROUP)
         for place in places:
             if self._marks[place] == mark:

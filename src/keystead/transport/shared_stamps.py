@@ -1,4 +1,4 @@
-"""Tells all front ends of a host which keys and aliases one of them has changed, in memory that they share."""
+"""Invalidates cached keys and aliases in all front ends on a host, through version stamps in shared memory."""
 
 from collections.abc import Hashable
 from mmap import mmap
@@ -13,20 +13,20 @@ _SIZE: Final = 8
 class SharedStamps:
     """A stamp for every key and alias, which each change replaces. Create it before the processes are forked.
 
-    Some keys have the same stamp. Then a change of one has the record of another read again, which does no harm.
-    Stamps are random, so that none comes back, whoever else writes at the same time. The processor writes each of them
-    at once, so nobody needs a lock.
+    Several keys can share a slot. A change to one then causes a harmless extra read of the others. Stamps are random,
+    so an old value never returns, even with concurrent writers. The CPU writes each stamp atomically, so no lock is
+    needed.
     """
 
     def __init__(self, randomness: Randomness) -> None:
-        """Start without changes."""
+        """Start with all stamps at zero."""
         self._randomness = randomness
         self._stamps: memoryview[int] = memoryview(mmap(-1, _PLACES * _SIZE)).cast("Q")
 
     def of(self, key_or_alias: Hashable) -> int:
-        """Return a number that is another one after each change."""
+        """Return the current stamp of a key or alias, which differs after each change."""
         return self._stamps[hash(key_or_alias) % _PLACES]
 
     def renew(self, key_or_alias: Hashable) -> None:
-        """Replace the number of a key or alias that has changed."""
+        """Replace the stamp of a key or alias that has changed."""
         self._stamps[hash(key_or_alias) % _PLACES] = int.from_bytes(self._randomness.token(_SIZE), "big")

@@ -1,7 +1,8 @@
 """Channels over Unix sockets: length-prefixed messages on asyncio protocols.
 
-The prefix is a big-endian u32; a message has at most LIMIT bytes. A peer that announces more, or does not read, is
-disconnected. The mode of the socket file decides who may connect, and PeerCredentials where a component checks them.
+The prefix is a big-endian u32, and a message has at most MAX_MESSAGE_BYTES. A peer that announces a larger message, or
+stops reading, is disconnected. The socket file's mode decides who may connect; some components also check
+PeerCredentials.
 """
 
 import asyncio
@@ -24,23 +25,22 @@ from keystead.errors import OperatorError, PeerUnavailable, UsageError
 from keystead.transport.acceptor import Acceptor
 
 LIMIT: Final = 16 * 1024 * 1024
-"""Limit for a message in bytes."""
 UNREAD_LIMIT: Final = 2 * LIMIT
-"""Limit for unsent bytes, after which a peer that does not read is disconnected."""
+"""A peer that leaves more than this unread is disconnected."""
 SCHEME: Final = "unix:"
 _LENGTH: Final = 4
 _BACKLOG: Final = 256
 _LONGEST_PATH: Final = 107
-"""Bytes of ``sun_path``, less the closing zero (unix(7))."""
+"""The size of ``sun_path`` without the terminating null byte (unix(7))."""
 LINGER: Final = 1.0
-"""Seconds for the peer to read the remaining messages when a channel closes."""
+"""Time for the peer to read the remaining messages when a channel closes."""
 BUSY: Final = 5.0
-"""Seconds after a message in which its answer may be in preparation. No peer waits longer."""
+"""For this long after a message, its response may still be in progress. No peer waits longer."""
 _CREDENTIALS: Final = struct.Struct("=iII")
 
 
 class PeerCredentials(msgspec.Struct, frozen=True):
-    """The peer process when it connected, according to the kernel (unix(7), SO_PEERCRED)."""
+    """The peer's process, user and group IDs at the time it connected (unix(7), SO_PEERCRED)."""
 
     pid: int
     uid: int
@@ -57,12 +57,12 @@ class UnixChannel(asyncio.Protocol, Channel):
         *,
         own_user_only: bool = False,
     ) -> None:
-        """``ended`` is called when the channel has closed; ``own_user_only`` disconnects processes of other users."""
+        """``on_closed`` is called after the channel closes; ``own_user_only`` disconnects other users' processes."""
         self._handler = handler
         self._ended = ended
         self._own_user_only = own_user_only
         self.is_other_user = False
-        """Whether the peer was another user's process. The handler is not told of it."""
+        """Whether the peer was another user's process, in which case the handler is never called."""
         self._last_message = 0.0
         self._transport: asyncio.Transport | None = None
         self._received = bytearray()
@@ -75,7 +75,7 @@ class UnixChannel(asyncio.Protocol, Channel):
 
     @property
     def idle_since(self) -> float:
-        """Loop time of the last message; 0 before the first, infinite if the channel is closing or closed."""
+        """Event loop time of the last message; 0 before the first, infinite if the channel is closing or closed."""
         return inf if self._transport is None or self._transport.is_closing() else self._last_message
 
     @property
@@ -89,17 +89,17 @@ class UnixChannel(asyncio.Protocol, Channel):
         )
 
     def send(self, message: Buffer) -> None:
-        """Queue one message of at most LIMIT bytes."""
+        """Queue one message of at most MAX_MESSAGE_BYTES."""
         if self._transport is None or self._transport.is_closing():
             return
         if len(message) > LIMIT:
-            raise ValueError("the message is longer than a channel carries")
+            raise ValueError(f"the message is longer than a channel's limit of {LIMIT} bytes")
         self._transport.write(b"".join((len(message).to_bytes(_LENGTH, "big"), message)))
         if self._transport.get_write_buffer_size() > UNREAD_LIMIT:
             self.abort()
 
     def close(self) -> None:
-        """Close when all queued messages are written, or after LINGER if the peer does not read them."""
+        """Close once all queued messages are written, or after LINGER_SECONDS if the peer does not read them."""
         self._is_closing = True
         if self._transport is None or self._transport.is_closing():
             return
@@ -114,7 +114,7 @@ class UnixChannel(asyncio.Protocol, Channel):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Open the channel, unless the peer is not allowed."""
-        stream = cast(asyncio.Transport, transport)  # uvloop's is none by type
+        stream = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         stream.set_write_buffer_limits(high=0)
         self._transport = stream
         if self._own_user_only and self.peer.uid != os.geteuid():
@@ -200,7 +200,7 @@ class UnixListener(Listener):
         return channel
 
     def _make_room(self) -> bool:
-        """Disconnect the channel that was idle for longest, unless its last message may still be in progress."""
+        """Disconnect the longest-idle channel, unless its last message may still be in progress."""
         idlest = min(self._channels, key=lambda channel: channel.idle_since, default=None)
         if idlest is None or (idlest.idle_since and idlest.idle_since + BUSY > asyncio.get_running_loop().time()):
             return False
@@ -225,7 +225,7 @@ class UnixNetwork:
         self._own_user_only = own_user_only
 
     async def connect(self, address: str, handler: ChannelHandler) -> Channel:
-        """Connect; raises PeerUnavailable if nobody listens there, or if this user may not connect."""
+        """Connect; raises PeerUnavailable if no process listens at the address, or this user may not connect."""
         path = socket_path(address)
         channel = UnixChannel(handler, own_user_only=self._own_user_only)
         try:
@@ -242,10 +242,10 @@ class UnixNetwork:
 
 
 class BoundSocket:
-    """A socket that listens at an address, and the lock by which no other process can take the address over."""
+    """A listening socket, and the lock that stops other processes from taking over its address."""
 
     def __init__(self, address: str, *, group_may_connect: bool) -> None:
-        """Listen. The socket file of a dead process is replaced, that of a running one never.
+        """Start listening. A dead process's socket file is replaced, but a running process's never is.
 
         Raises OperatorError if the address is in use or cannot be used.
         """
@@ -259,15 +259,15 @@ class BoundSocket:
                 raise
         except OSError as error:
             raise OperatorError(
-                f"cannot listen at {address}: {error.strerror}", "choose another folder, or repair its permissions"
+                f"cannot listen at {address}: {error.strerror}", "choose another directory, or fix its permissions"
             ) from None
         self.socket.listen(_BACKLOG)
 
     def release(self) -> None:
-        """Release the address, after the socket was closed.
+        """Release the address after the socket has been closed.
 
-        If the folder was replaced meanwhile, as by the repetition of an interrupted first start, the socket that is
-        there now belongs to another process.
+        If the directory was replaced in the meantime, for example by retrying an interrupted first start, the socket
+        file now there belongs to another process and is left alone.
         """
         with suppress(FileNotFoundError):
             if os.path.samestat(os.fstat(self._lock), _lock_file(self._path).stat()):
@@ -276,14 +276,14 @@ class BoundSocket:
 
 
 def socket_path(address: str) -> Path:
-    """Return the path in an address; raises UsageError, or OperatorError if the kernel does not accept it."""
+    """Return the path in a ``unix:`` address; raises UsageError, or OperatorError if the path is too long."""
     path = address.removeprefix(SCHEME)
     if path == address or not path:
-        raise UsageError(f"{address} is not an address", "write unix: and the path of a socket")
+        raise UsageError(f"{address} is not an address", "use the format unix:PATH")
     if len(os.fsencode(path)) > _LONGEST_PATH:
         raise OperatorError(
             f"the path {path} is too long for a socket",
-            f"choose a folder whose sockets have paths of at most {_LONGEST_PATH} bytes",
+            f"choose a shorter directory, so that socket paths have at most {_LONGEST_PATH} bytes",
         )
     return Path(path)
 
@@ -296,12 +296,12 @@ def is_listening(address: str) -> bool:
 
 
 def numbered(address: str, number: int) -> str:
-    """Return the address of one of several processes with the same configuration, which the first one has as it is."""
+    """Return the address of worker process ``number``. The first worker uses the configured address unchanged."""
     return address if number == 1 else f"{address}-{number}"
 
 
 def all_numbered(address: str) -> list[str]:
-    """Return the addresses at which the processes of one configuration listen, beginning with the configured one."""
+    """Return the addresses of all workers that share a configuration, starting with the configured address."""
     found = [address]
     while socket_path(following := numbered(address, len(found) + 1)).exists():
         found.append(following)
@@ -309,7 +309,7 @@ def all_numbered(address: str) -> list[str]:
 
 
 def remove_beyond(address: str, number: int) -> None:
-    """Remove the sockets of processes beyond this number, which were killed when there were more."""
+    """Remove the sockets of workers above ``number``, left behind when an earlier run with more workers was killed."""
     for one in all_numbered(address)[number:]:
         for path in (socket_path(one), _lock_file(socket_path(one))):
             path.unlink(missing_ok=True)
@@ -320,7 +320,7 @@ def _lock_file(path: Path) -> Path:
 
 
 def _locked(path: Path) -> int:
-    """Lock the address by a file beside the socket. The kernel releases the lock when the process dies."""
+    """Lock an address through a file next to the socket. The kernel releases the lock when the process dies."""
     lock = os.open(_lock_file(path), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -333,7 +333,7 @@ def _locked(path: Path) -> int:
 
 
 def _bound(path: Path, mode: int) -> socket.socket:
-    """Return a socket bound to the path, with this mode. Nobody can connect before it listens."""
+    """Return a socket bound to the path, with this file mode. No client can connect until it listens."""
     try:
         if not stat.S_ISSOCK(path.lstat().st_mode):
             raise OperatorError(f"{path} is a file, not a socket", "remove it, or choose another path")

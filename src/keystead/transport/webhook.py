@@ -1,12 +1,12 @@
 """Posts notifications to a webhook: JSON over verified HTTPS, with a few retries, without delaying the caller.
 
-The standard library's client is enough for a handful of posts, and saves a dependency. Only the status of a response is
-read; redirects are not followed.
+Only the status of a response is read, and redirects are not followed.
 """
 
 import asyncio
 import ipaddress
 from collections.abc import Awaitable, Callable
+from http import HTTPStatus
 from typing import Final, TypeAlias
 from urllib.parse import SplitResult, urlsplit
 
@@ -16,16 +16,16 @@ from keystead.errors import FormatError, PeerUnavailable
 from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
 
 MAX_WAITING: Final = 64
-"""Limit for the queue; further notifications are dropped, which is logged."""
+"""Further notifications are dropped, which is logged."""
 ATTEMPTS: Final = 6
 FIRST_PAUSE: Final = 1.0
 LONGEST_PAUSE: Final = 60.0
 TIMEOUT: Final = 5.0
-"""Seconds to connect, and again to answer."""
-_SUCCESS: Final = range(200, 300)
+"""Applies separately to connecting and to receiving the response."""
+_SUCCESS: Final = range(HTTPStatus.OK, HTTPStatus.MULTIPLE_CHOICES)
 
 Post: TypeAlias = Callable[[SplitResult, bytes], Awaitable[int]]
-"""Posts once, and returns the status; raises OSError or HTTPException."""
+"""Posts once and returns the HTTP status; raises OSError or HTTPException."""
 Reporter: TypeAlias = Callable[..., object]
 
 
@@ -36,11 +36,11 @@ def webhook_url(text: str) -> SplitResult:
         host = url.hostname
         url.port  # noqa: B018 - reading it validates it
     except ValueError:
-        raise FormatError("it is no URL") from None
+        raise FormatError("it is not a valid URL") from None
     if not host or url.username is not None:
-        raise FormatError("it names no host, or a user")
+        raise FormatError("it must have a host name and no user name")
     if url.scheme != "https" and not (url.scheme == "http" and _is_loopback(host)):
-        raise FormatError("it is not https")
+        raise FormatError("it must use https, unless the host is a loopback address")
     return url
 
 
@@ -59,7 +59,7 @@ class Webhook:
     """One webhook. Every field is owned by the event loop."""
 
     def __init__(self, url: SplitResult, randomness: Randomness, report: Reporter, post: Post = post) -> None:
-        """Prepare; ``run`` sends. The path of the URL may be a secret, so it is never logged."""
+        """Set up the queue; ``run`` sends. The URL's path may be a secret, so it is never logged."""
         self._url = url
         self._randomness = randomness
         self._report = report
@@ -71,7 +71,7 @@ class Webhook:
         try:
             self._waiting.put_nowait(body)
         except asyncio.QueueFull:
-            self._report("notice_dropped", host=self._url.hostname, why="too many wait for this receiver")
+            self._report("notice_dropped", host=self._url.hostname, why="the queue for this webhook is full")
 
     async def run(self) -> None:
         """Post queued notifications in order, until cancelled."""
@@ -96,9 +96,9 @@ class Webhook:
         try:
             status = await self._post(self._url, body)
         except REQUEST_ERRORS as error:
-            raise PeerUnavailable(f"it cannot be posted: {type(error).__name__}") from None
+            raise PeerUnavailable(f"the POST request failed: {type(error).__name__}") from None
         if status not in _SUCCESS:
-            raise PeerUnavailable(f"the receiver answered with status {status}")
+            raise PeerUnavailable(f"the webhook responded with status {status}")
 
 
 def _is_loopback(host: str) -> bool:

@@ -484,7 +484,7 @@ def test_a_fleet_that_reached_no_module_yet_says_so() -> None:
         pool = PoolWorld(1).pool
         with pytest.raises(PeerUnavailable, match="no module has granted"):
             pool.session  # noqa: B018 - it raises
-        with pytest.raises(PeerUnavailable, match="no module can be asked"):
+        with pytest.raises(PeerUnavailable, match="no module is connected"):
             await pool.control(Identify())
 
     simulate(story, 1)

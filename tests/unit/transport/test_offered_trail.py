@@ -182,7 +182,7 @@ def test_parts_stay_for_the_configured_time(module: ArchivedModule) -> None:
     """Unless the trail takes too much of the space that it could have."""
     module.host.log.changed += 2 * DAY
     assert status(module) == (1, 3, False)
-    with pytest.raises(NotArchived, match="has to stay"):
+    with pytest.raises(NotArchived, match="retention period"):
         Asking(module)(removal(module))
     module.host.log.disk = 2 * module.host.log.usage().size
     assert status(module) == (1, 3, False)

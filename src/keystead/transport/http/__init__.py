@@ -1,1 +1,4 @@
-"""HTTP/1.1 as the front end and the identity service speak it (``spec/http.md``)."""
+"""The HTTP/1.1 server of the front end and identity service (``spec/http.md``), and the outgoing HTTP client.
+
+``webhook`` sends notifications, and ``prometheus`` serves metrics.
+"""

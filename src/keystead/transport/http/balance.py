@@ -1,4 +1,4 @@
-"""Tells the processes that accept connections on one socket how busy the others are, in memory that they share."""
+"""Balances connections between processes that accept on one socket, by publishing their load in shared memory."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
@@ -10,38 +10,37 @@ from keystead.core.balancing import Load, hesitation, surplus
 from keystead.core.ports import Clock
 
 LOOK: Final = 0.25
-"""Seconds between two measurements."""
 _CHECK: Final = 4
-"""Measurements between two checks whether this process can serve, which cost others time."""
+"""Health checks are less frequent than measurements because they cost other processes time."""
 SILENT: Final = 2.0
-"""Seconds after which a process that reports nothing does not count."""
+"""A process that has not reported for this long is ignored."""
 _FIELDS: Final = 4
-"""Numbers that each process writes: connections, demand, whether it can serve, and when it last reported."""
+"""Connection count, CPU demand, whether the process can serve, and the time of its last report."""
 _SIZE: Final = 8
-"""Bytes of a number, which the processor writes at once. So nobody needs a lock."""
+"""The CPU writes a field of this size atomically, so no lock is needed."""
 
 
 class SharedLoads:
     """The loads of all processes. Create it before they are forked."""
 
     def __init__(self, count: int) -> None:
-        """Reserve memory for so many processes."""
+        """Allocate shared memory for ``count`` processes."""
         self.count = count
         self.numbers: memoryview[float] = memoryview(mmap(-1, _FIELDS * _SIZE * count)).cast("d")
 
 
 class Balance:
-    """What one process knows of the others and tells them. Owned by one event loop."""
+    """Publishes one process's load, and compares it with the others'. Owned by one event loop."""
 
     def __init__(self, loads: SharedLoads, number: int, clock: Clock, demanded: Callable[[], float]) -> None:
-        """``number`` is that of this process, from 1 on.
+        """``number`` identifies this process, starting at 1.
 
-        ``demanded`` returns for how many seconds so far it has used a processor core or waited for one.
+        ``read_cpu_demand`` returns the total seconds that the process has spent running on a CPU or waiting for one.
         """
         self.connections: Callable[[], int] = lambda: 0
-        """Returns the number of connections; set by the server."""
+        """Set by the server."""
         self._surplus = 0
-        """Number of connections to end after their next response."""
+        """Number of connections to close after their next response."""
         self._numbers = loads.numbers
         self._own = (number - 1) * _FIELDS
         self._others = [place * _FIELDS for place in range(loads.count) if place != number - 1]
@@ -51,22 +50,22 @@ class Balance:
         self._can_serve = False
 
     def tell(self) -> None:
-        """Tell the others how many connections there are, after that has changed."""
+        """Publish this process's connection count; call it after the count changes."""
         self._numbers[self._own] = self.connections()
 
     def ends_one(self) -> bool:
-        """Return whether to end a connection after its response, so that its client comes back to another process."""
+        """Return whether to close a connection after its response, so that the client reconnects to another process."""
         if not self._surplus:
             return False
         self._surplus -= 1
         return True
 
     def hesitation(self) -> float | None:
-        """Return for how many seconds to leave a new connection to the others; None if it is theirs."""
+        """Return the seconds to wait so that another process can accept a new connection; None to leave it to them."""
         return hesitation(self._load(), list(self._loads()))
 
     async def run(self, can_serve: Callable[[], Awaitable[bool]]) -> None:
-        """Measure and report until cancelled."""
+        """Measure and publish this process's load until cancelled."""
         looked, demanded = self._clock.monotonic(), self._demanded()
         for measurement in count():
             if measurement % _CHECK == 0:
@@ -87,7 +86,7 @@ class Balance:
         return Load(self.connections(), self._demand, self._can_serve)
 
     def _loads(self) -> Iterator[Load]:
-        """Return the loads of the others, as far as they report."""
+        """Yield the loads of the other processes that have reported recently."""
         oldest = self._clock.monotonic() - SILENT
         for start in self._others:
             connections, demand, can_serve, reported = self._numbers[start : start + _FIELDS]

@@ -1,6 +1,6 @@
 """Allows web pages of any origin to use the service from a browser, as AWS KMS does (CORS, in the Fetch standard).
 
-That is safe: browsers have no credentials for the service, so a page has to sign requests with its own.
+This is safe because browsers hold no credentials for the service: a page must sign requests with its own access key.
 """
 
 from typing import Final
@@ -17,12 +17,12 @@ _ALLOWED: Final = response_head(200, {"Access-Control-Allow-Methods": "POST", "A
 
 
 def is_preflight(request: HttpRequest) -> bool:
-    """Whether a browser asks for permission to send a request."""
+    """Return whether this is a CORS preflight request."""
     return request.method == b"OPTIONS" and request.names.origin is not None
 
 
 def preflight_response(request: HttpRequest, request_id: bytes) -> HttpResponse:
-    """Allow the request, with all headers that the browser names."""
+    """Return a preflight response that allows all the headers that the browser requested."""
     headers = dict(zip(request.names.text.split(b";"), request.values, strict=True))
     requested_headers = headers.get(b"access-control-request-headers", b"")
     head = b"%bAccess-Control-Allow-Headers: %b\r\nx-amzn-RequestId: %b\r\n" % (

@@ -1,5 +1,6 @@
-"""Health checks for supervisors and load balancers: where they are, and their responses."""
+"""Paths and responses of the health checks for supervisors and load balancers."""
 
+from http import HTTPStatus
 from typing import Final
 
 from msgspec import json
@@ -7,18 +8,16 @@ from msgspec import json
 from keystead.transport.http.messages import HttpResponse, response_head
 
 READY: Final = frozenset((b"/healthz", b"/readyz"))
-"""Whether requests can be served now."""
+"""These report whether requests can be served now."""
 LIVE: Final = b"/livez"
-"""Whether this process works, whatever the others do. Only if it does not, a restart may help."""
+"""Reports whether this process works, regardless of other services. A restart helps only if this check fails."""
 PATHS: Final = READY | {LIVE}
 METHODS: Final = frozenset((b"GET", b"HEAD"))
 MAX_AGE: Final = 0.1
-"""Seconds for which a result is reused: anybody may send health checks, and each one costs other processes time."""
-_OK: Final = 200
-_SERVICE_UNAVAILABLE: Final = 503
+"""Results are cached because anyone can send health checks, and each check costs other processes time."""
 
 
 def response(found: object, *, works: bool) -> HttpResponse:
-    """Return the response to a health check, which found this."""
-    status = _OK if works else _SERVICE_UNAVAILABLE
+    """Return the response to a health check, with ``result`` as its JSON body."""
+    status = HTTPStatus.OK if works else HTTPStatus.SERVICE_UNAVAILABLE
     return HttpResponse(response_head(status, {"Content-Type": "application/json"}), json.encode(found))

@@ -10,17 +10,17 @@ import msgspec
 from keystead.core.ports import Buffer
 
 _CACHED: Final = 64
-"""Parsed lists of header names in the cache. Clients repeat theirs; few, because a list can be long."""
+"""Clients repeat the same list of header names. The cache is small because a list can be long."""
 
 _SINGLE: Final = (b"content-length", b"host", b"transfer-encoding")
 _UNUSUAL: Final = frozenset({b"connection", b"proxy-connection", b"transfer-encoding"})
-"""llhttp treats the second like the first."""
+"""Headers that need extra framing checks. llhttp treats Proxy-Connection like Connection."""
 
 
 class HeaderNames(msgspec.Struct, frozen=True, gc=False):
     """The names of a request's headers, and the indexes of those that the front end reads.
 
-    An index is that of the last header of this name, or None if there is none.
+    Each index refers to the last header with that name, and is None if the header is absent.
     """
 
     text: bytes
@@ -33,9 +33,9 @@ class HeaderNames(msgspec.Struct, frozen=True, gc=False):
     target: int | None
     transfer_encoding: int | None
     are_ambiguous: bool
-    """Whether a header is repeated that determines the end or the host of the request."""
+    """Whether Content-Length, Transfer-Encoding or Host is repeated."""
     are_plain: bool
-    """Whether end, host and connection of the request need no closer look."""
+    """Whether the request's length, host and keep-alive need no further checks."""
 
 
 class HttpRequest(msgspec.Struct, frozen=True, gc=False):
@@ -46,17 +46,17 @@ class HttpRequest(msgspec.Struct, frozen=True, gc=False):
     query: bytes
     names: HeaderNames
     values: tuple[bytes, ...]
-    """Of the headers, in the order of ``names``."""
+    """Header values, in the order of ``names``."""
     body: bytes
     source: str
-    """Address of the client; empty if unknown."""
+    """The client's IP address; empty if unknown."""
     secure: bool
-    """Whether it came over TLS."""
+    """Whether the request arrived over TLS."""
     size: int
-    """Bytes of memory that it takes, approximately."""
+    """Approximate memory use in bytes."""
 
     def header(self, place: int | None) -> bytes:
-        """Return the value at an index from ``names``; empty if that is None."""
+        """Return the header value at an index from ``names``; empty if the index is None."""
         return b"" if place is None else self.values[place]
 
 
@@ -67,23 +67,22 @@ class HttpResponse(msgspec.Struct, frozen=True, gc=False):
     """Status line and headers, each with CRLF; the connection adds Content-Length, Date and Connection."""
     body: Buffer
     closes: bool = False
-    """Whether the connection ends after it."""
 
 
 class Client(Protocol):
-    """The sender of a request."""
+    """Sends the response to the client that made a request."""
 
     def answer(self, answer: HttpResponse) -> None:
-        """Send the response; once for each request. Ignored if the client disconnected."""
+        """Send the response; call this once per request. Does nothing if the client has disconnected."""
 
 
 HttpApplication: TypeAlias = Callable[[HttpRequest, Client], None]
-"""Answers a request, now or later. Never raises."""
+"""Responds to a request, immediately or later. Never raises."""
 
 
 @lru_cache(_CACHED)
 def header_names(text: bytes) -> HeaderNames:
-    """Return the header names in this text, which are joined by semicolons, in any case."""
+    """Parse header names that are joined by semicolons, ignoring case."""
     text = text.lower()
     names = text.split(b";")
     places = {name: place for place, name in enumerate(names)}
@@ -103,6 +102,6 @@ def header_names(text: bytes) -> HeaderNames:
 
 
 def response_head(status: int, headers: Mapping[str, str]) -> bytes:
-    """Return the status line and these headers."""
+    """Return the status line and headers as bytes."""
     lines = [f"{name}: {value}" for name, value in headers.items()]
     return "\r\n".join([f"HTTP/1.1 {status} {HTTPStatus(status).phrase}", *lines, ""]).encode("ascii")

@@ -1,13 +1,14 @@
-"""Parses the requests that one client sends, and rejects malformed or too large ones (``spec/http.md``).
+"""Parses the requests of one connection, and rejects malformed or oversized ones (``spec/http.md``).
 
-llhttp parses strictly; this adds limits and what llhttp leaves open. The result depends on the bytes alone, not on how
-the network splits them.
+llhttp parses strictly; this module adds limits and the checks that llhttp omits. The result depends only on the bytes,
+not on how the network splits them. The *head* of a request is its request line and headers.
 """
 
 import re
 from collections import deque
 from collections.abc import Callable, Mapping
 from enum import Enum, auto
+from http import HTTPStatus
 from types import MappingProxyType
 from typing import Final, cast
 
@@ -20,11 +21,11 @@ from keystead.transport.http import health
 from keystead.transport.http.messages import HeaderNames, HttpRequest, header_names, response_head
 
 _PUNCTUATION: Final = 4
-"""Bytes around one header: colon, space, line end."""
+"""Colon, space and CRLF."""
 _OVERHEAD: Final = 64
-"""Bytes of memory that a header takes beside its text; a request takes twice as many."""
+"""Memory that a header uses besides its text. The request itself uses twice this much."""
 _UNCOUNTED: Final = 64
-"""Bytes of a head that its limit does not count, at most: method, version and the last line ends."""
+"""The method, version and final line endings do not count toward the size limit of the head."""
 _LINE_ENDS: Final = b"\r\n"
 _BLANKS: Final = b" \t"
 _EMPTY_LINES: Final = re.compile(rb"[\r\n]*")
@@ -34,10 +35,10 @@ _VERSIONS: Final = frozenset({"1.0", "1.1"})
 
 
 class Limits(msgspec.Struct, frozen=True, kw_only=True):
-    """Limits of one connection, and of all together. Times are in seconds."""
+    """Size limits and timeouts, per connection and for the whole server."""
 
     connections: int = 8192
-    """Further ones are told that the service is too busy."""
+    """Further connections are rejected with status 503."""
     head_bytes: int = 16 * 1024
     headers: int = 100
     body_bytes: int = MOST_BODY_LIMIT
@@ -45,7 +46,7 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
     held_bytes: int = 64 * 1024 * 1024
     """Memory for the unanswered requests of all connections."""
     first_byte: float = 10.0
-    """From the connection to the first byte of its first request."""
+    """From accepting the connection to the first byte of its first request."""
     head: float = 10.0
     """From the first byte of a request to the end of its headers."""
     body: float = 10.0
@@ -57,11 +58,11 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
     a closing connection.
     """
     linger: float = 2.0
-    """From a rejection, or our closing, until the connection is aborted, even if the client has not read everything."""
+    """From rejecting or closing a connection until it is aborted, even if the client has not read everything."""
 
 
 class Rejection(Enum):
-    """Why a client is rejected."""
+    """The reason for rejecting a request at the HTTP level."""
 
     MALFORMED = auto()
     HEAD_TOO_LARGE = auto()
@@ -72,20 +73,36 @@ class Rejection(Enum):
 
 _REJECTED: Final = MappingProxyType(
     {
-        Rejection.MALFORMED: (400, "MalformedHttpRequestException", "The request is not well-formed HTTP."),
-        Rejection.HEAD_TOO_LARGE: (431, "MalformedHttpRequestException", "The request's header is too large."),
-        Rejection.BODY_TOO_LARGE: (413, "RequestEntityTooLargeException", "The request's body is too large."),
-        Rejection.TOO_SLOW: (408, "RequestTimeoutException", "The request did not arrive in time."),
-        Rejection.TOO_BUSY: (503, "ServiceUnavailableException", "The service is too busy."),
+        Rejection.MALFORMED: (
+            HTTPStatus.BAD_REQUEST,
+            "MalformedHttpRequestException",
+            "The request is not well-formed HTTP.",
+        ),
+        Rejection.HEAD_TOO_LARGE: (
+            HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE,
+            "MalformedHttpRequestException",
+            "The request's header is too large.",
+        ),
+        Rejection.BODY_TOO_LARGE: (
+            HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
+            "RequestEntityTooLargeException",
+            "The request's body is too large.",
+        ),
+        Rejection.TOO_SLOW: (
+            HTTPStatus.REQUEST_TIMEOUT,
+            "RequestTimeoutException",
+            "The request did not arrive in time.",
+        ),
+        Rejection.TOO_BUSY: (HTTPStatus.SERVICE_UNAVAILABLE, "ServiceUnavailableException", "The service is too busy."),
     }
 )
-"""Status, error and message."""
+"""The HTTP status, error code and message of each rejection."""
 
 
 def rejection_responses(content_type: str, error: Callable[[str, str], bytes]) -> Mapping[Rejection, bytes]:
-    """Return the complete response to each rejection, after which the connection closes.
+    """Return the complete response for each rejection, after which the connection closes.
 
-    ``error`` returns the body of an error with this code and message.
+    ``encode_error`` returns the body for an error code and message.
     """
     responses = {}
     for why, (status, code, message) in _REJECTED.items():
@@ -96,54 +113,54 @@ def rejection_responses(content_type: str, error: Callable[[str, str], bytes]) -
 
 
 REJECTION_RESPONSES: Final = rejection_responses(CONTENT_TYPE, error_body)
-"""Those of AWS JSON."""
+"""The rejection responses in the AWS JSON protocol."""
 
 
 class RequestRejected(Exception):
-    """The client is rejected; the connection reads no further request."""
+    """The request was rejected, and the connection reads no further requests."""
 
     def __init__(self, why: Rejection) -> None:
-        """Take the reason."""
+        """Store the reason."""
         super().__init__(why)
         self.why = why
 
 
 class HeldBytes:
-    """Memory that the requests of all connections take together. Owned by one event loop."""
+    """Total memory used by the requests of all connections. Owned by one event loop."""
 
     __slots__ = ("size",)
 
     def __init__(self) -> None:
-        """Begin with none."""
+        """Start at zero."""
         self.size = 0
 
 
 class RequestReader:
     """Parses the requests of one connection.
 
-    The server passes everything that arrives to ``feed``, and takes complete requests from ``requests``. It does no
-    input or output, and has no clock: the server sets a new deadline whenever ``steps`` changes.
+    The server passes all received data to ``feed``, and takes complete requests from ``requests``. The reader does no
+    I/O and has no clock: the server sets a new deadline whenever ``steps`` changes.
     """
 
     def __init__(self, limits: Limits, held: HeldBytes, source: str, *, secure: bool) -> None:
-        """Prepare to parse; ``source`` is the client's address."""
+        """``source`` is the client's IP address."""
         self.requests: deque[HttpRequest] = deque()
-        """Complete requests that nobody has taken yet."""
+        """Complete requests that the server has not taken yet."""
         self.is_in_request = False
         """Whether part of a request has arrived."""
         self.is_in_head = True
-        """Whether no body is being received."""
+        """False while a body is being received."""
         self.awaits_continue = False
         """Whether the client waits for ``100 Continue`` before it sends the body."""
         self.is_last = False
-        """Whether the last request has arrived; what follows it is ignored."""
+        """Whether the connection's final request has arrived. Any data after it is ignored."""
         self.steps = 0
-        """Counts the heads and bodies that began or ended: each has a deadline of its own."""
+        """Incremented whenever a head or body begins or ends, because each has its own deadline."""
         self._limits = limits
         self._head_limit = limits.head_bytes + _UNCOUNTED
         self._safe_size = limits.head_bytes // 2
         self._started = 0
-        """Requests that began in the last piece of data."""
+        """Number of requests that began in the most recent chunk of data."""
         self._held_by_all = held
         self._held = 0
         self._source = source
@@ -153,30 +170,29 @@ class RequestReader:
         self._is_http_1_0 = False
         """Whether the request is HTTP/1.0."""
         self._closes = False
-        """Whether no request follows this one."""
+        """Whether the current request is the connection's last."""
         self._url = b""
         self._header_names: list[bytes] = []
         self._values: list[bytes] = []
         self._names: HeaderNames
-        """Of the request whose body is being received."""
+        """The header names of the request whose body is being received."""
         self._body = b""
         self._head_size = 0
-        """Bytes of memory that the parsed head takes."""
+        """Memory used by the parsed head, in bytes."""
         self._received = 0
-        """Bytes of the incomplete request that have arrived."""
+        """Bytes received so far of the incomplete request."""
         self._length: int | None = None
-        """``Content-Length``, if there is one."""
         self._is_at_line_end = False
         """Whether the last byte received belongs to a line end, so that the next one may end the head or body."""
 
     def feed(self, data: bytes) -> None:
-        """Parse a piece of data; raises RequestRejected, after which it must not be called again."""
+        """Parse a chunk of data; raises RequestRejected, after which it must not be called again."""
         if self.is_last or not data:
             return
         if self.is_in_request or len(data) > self._safe_size or data[0] in _LINE_ENDS:
             self._read(data)
             return
-        # So few bytes cannot exceed a limit, so llhttp may parse them at once.
+        # A chunk this small cannot exceed a limit, so llhttp can parse it in one call.
         self._received = len(data)
         self._started = 0
         self._parse(data)
@@ -186,7 +202,7 @@ class RequestReader:
                 self._received = self._counted(data)
 
     def _counted(self, data: bytes) -> int:
-        """Return how many bytes at the end of a piece of data belong to an incomplete request."""
+        """Return how many bytes at the end of a chunk belong to an incomplete request."""
         again = RequestReader(self._limits, HeldBytes(), self._source, secure=self._secure)
         again._read(data)
         received = again._received
@@ -194,7 +210,7 @@ class RequestReader:
         return received
 
     def _read(self, data: bytes) -> None:
-        """Parse one head or body after the other, and count its bytes."""
+        """Parse one head or body at a time, counting its bytes against the limits."""
         start, size = 0, len(data)
         while start < size and not self.is_last:
             if not self.is_in_request and data[start] in _LINE_ENDS:
@@ -210,7 +226,7 @@ class RequestReader:
             start = end
 
     def _check_size(self, data: bytes, start: int, end: int) -> None:
-        """Reject a request that exceeds its limit between ``start`` and ``end``, unless it is malformed before that."""
+        """Reject a request that exceeds its size limit between ``start`` and ``end``, or is malformed before that."""
         room = self._head_limit + (0 if self.is_in_head else self._limits.body_bytes)
         if self._received > room:
             why = Rejection.HEAD_TOO_LARGE if self.is_in_head else Rejection.BODY_TOO_LARGE
@@ -218,7 +234,7 @@ class RequestReader:
             raise RequestRejected(why)
 
     def _end(self, data: bytes, start: int) -> int:
-        """Return the first place after ``start`` where the current head or body may end, or the end of the data."""
+        """Return the first offset after ``start`` where the current head or body may end, or the end of the data."""
         if self._length is not None:
             return min(start + self._length - len(self._body), len(data))
         if self.is_in_request and self._is_at_line_end:
@@ -227,7 +243,7 @@ class RequestReader:
         return len(data) if end < 0 else end + len(_END)
 
     def hold(self, size: int) -> None:
-        """Count memory that a request takes; a negative size when it is answered."""
+        """Account for a request's memory. Pass a negative size once the request is answered."""
         self._held += size
         self._held_by_all.size += size
 
@@ -246,11 +262,11 @@ class RequestReader:
         self._url = b""
         self._header_names = []
         self._values = []
-        self._body = b""  # to add the first piece copies nothing, and there is rarely another
+        self._body = b""  # appending the first fragment copies nothing, and there is rarely a second
         self.is_in_request = self.is_in_head = True
 
     def on_url(self, url: bytes) -> None:
-        """Add a piece of the target."""
+        """Append a fragment of the request target."""
         self._url += url
 
     def on_header(self, name: bytes, value: bytes) -> None:
@@ -258,7 +274,7 @@ class RequestReader:
         if not self.is_in_head:
             self._reject(Rejection.MALFORMED)
         self._header_names.append(name)
-        self._values.append(value.rstrip(_BLANKS))  # llhttp leaves out only those before the value
+        self._values.append(value.rstrip(_BLANKS))  # llhttp strips only leading whitespace
 
     def on_headers_complete(self) -> None:
         """Check the head, then expect the body."""
@@ -288,7 +304,7 @@ class RequestReader:
         self.is_in_head = False
 
     def on_body(self, body: bytes) -> None:
-        """Add a piece of the body."""
+        """Append a fragment of the body."""
         self._body += body
         if len(self._body) > self._limits.body_bytes:
             self._reject(Rejection.BODY_TOO_LARGE)
@@ -321,14 +337,14 @@ class RequestReader:
         )
 
     def _take(self, size: int) -> None:
-        """Count memory, and reject the request if all connections together take too much."""
+        """Account for memory, and reject the request if all connections together use too much."""
         self._held += size
         self._held_by_all.size += size
         if self._held_by_all.size > self._limits.held_bytes:
             self._reject(Rejection.TOO_BUSY)
 
     def _check_framing(self, names: HeaderNames) -> None:
-        """Reject a request whose end or host another parser could see differently (RFC 9112)."""
+        """Reject a request whose length or host another parser could interpret differently (RFC 9112)."""
         version = self._parser.get_http_version()
         self._is_http_1_0 = version == "1.0"
         coding = names.transfer_encoding
@@ -341,14 +357,14 @@ class RequestReader:
             self._reject(Rejection.MALFORMED)
 
     def _is_health_check(self) -> bool:
-        """Whether the request may lack ``Host``: load balancers send such health checks over HTTP/1.1."""
+        """Return whether this is a health check, which load balancers send over HTTP/1.1 without ``Host``."""
         return self._parser.get_method() in health.METHODS and self._url.partition(b"?")[0] in health.PATHS
 
     def _parse(self, data: bytes) -> None:
-        """Have llhttp parse the data, and ignore proposals to upgrade to another protocol.
+        """Parse the data with llhttp, ignoring requests to upgrade to another protocol.
 
-        llhttp stops after a head with ``Upgrade``. So a new parser parses the head again without that header, and then
-        the rest.
+        llhttp stops after a head with ``Upgrade``. A new parser then parses the head again without that header,
+        followed by the remaining data.
         """
         try:
             while data:
@@ -374,17 +390,17 @@ class RequestReader:
         return b"".join((first, *lines, b"\r\n"))
 
     def _reject(self, why: Rejection) -> None:
-        """Raise RequestRejected through llhttp, which loses the reason."""
+        """Raise RequestRejected from an llhttp callback. The reason is stored first, because llhttp discards it."""
         self._rejection = why
         raise RequestRejected(why)
 
     def _is_head_too_large(self) -> bool:
-        """Whether target and headers exceed the limit."""
+        """Return whether the request target and headers together exceed the limit."""
         texts = (self._url, *self._header_names, *self._values)
         return sum(map(len, texts)) + len(self._values) * _PUNCTUATION > self._limits.head_bytes
 
 
 def _parts(url: bytes) -> tuple[bytes, bytes]:
-    """Return path and query of a request target in any form (RFC 9112, section 3.2)."""
+    """Return the path and query of a request target in any of its forms (RFC 9112, section 3.2)."""
     parsed = httptools.parse_url(url)
     return parsed.path or b"/", parsed.query or b""

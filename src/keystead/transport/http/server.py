@@ -1,6 +1,7 @@
-"""The HTTP server: serves the requests of each connection in order, with a deadline for each step (``spec/http.md``).
+"""The HTTP server (``spec/http.md``).
 
-A rejected request is answered and the connection closed, so that no data after it can be taken for a request.
+It serves the requests of each connection in order, with a deadline for each step. After rejecting a request it closes
+the connection, so that no following data can be mistaken for a request.
 """
 
 import asyncio
@@ -24,9 +25,12 @@ from keystead.transport.http.messages import Client, HttpApplication, HttpReques
 _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 
 _SHARE_TO_CLOSE: Final = 64
-"""One in so many connections is closed to make room. Several at once, because finding the idlest reads them all."""
+"""When file descriptors run short, one in this many connections is closed.
+
+Several are closed at once because finding the idlest requires a scan of all connections.
+"""
 DRAIN: Final = 10
-"""Seconds in which requests in flight must finish when the server stops."""
+"""Time for requests in flight to finish when the server stops."""
 _BACKLOG: Final = 2048
 
 
@@ -78,7 +82,7 @@ class SharedState:
         """Return the Date header; ``now`` is the event loop's time."""
         if now >= self._date_ends:
             self._date_ends = now + 1.0
-            # The names are English, because no role sets a locale.
+            # The names are English, because no service sets a locale.
             self._date = strftime("Date: %a, %d %b %Y %H:%M:%S GMT\r\n", gmtime(self._clock.now() // 1000)).encode()
         return self._date
 
@@ -86,7 +90,8 @@ class SharedState:
 class Connection(asyncio.Protocol, Client):
     """One client's connection. Pipelined requests reach the application one at a time.
 
-    Every request moves the deadline, but not the timer: when the timer fires, it checks the deadline and starts again.
+    A request moves the deadline without rescheduling the timer. When the timer fires, it checks the deadline and
+    reschedules itself.
     """
 
     def __init__(self, shared: SharedState) -> None:
@@ -106,9 +111,9 @@ class Connection(asyncio.Protocol, Client):
         self._is_paused = False
         """Whether reading is paused because pipelined requests wait."""
         self._is_full = False
-        """Whether the client does not read its responses."""
+        """Whether the write buffer is full because the client is not reading its responses."""
         self._rejection: parsing.Rejection | None = None
-        """Why the client is rejected; nothing more is read then."""
+        """The reason for rejecting the client. Once it is set, nothing more is read."""
         self._is_rejected = False
         """Whether the rejection was sent, and the connection is about to close."""
 
@@ -133,7 +138,7 @@ class Connection(asyncio.Protocol, Client):
             self._reject(parsing.Rejection.TOO_BUSY)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio names it
-        """Release everything."""
+        """Cancel the timer, and release the connection's buffered requests."""
         self._timer.cancel()
         self._reader.end()
         self._shared.closed(self, was_rejected=self._is_rejected)
@@ -155,7 +160,7 @@ class Connection(asyncio.Protocol, Client):
                 self._acknowledge()
             self._serve()
         if reader.requests and not self._is_paused and not self._transport.is_closing():
-            # Read no more, and stop the clock, unless it runs because the client does not read.
+            # Pause reading, and suspend the deadline unless it is running because the client is not reading.
             self._is_paused = True
             self._transport.pause_reading()
             if not self._is_full:
@@ -198,11 +203,11 @@ class Connection(asyncio.Protocol, Client):
             self._transport.close()
 
     def abort(self) -> None:
-        """Close at once."""
+        """Close immediately."""
         self._transport.abort()
 
     def pause_writing(self) -> None:
-        """Serve no further request until the client has read its responses. It has the idle timeout for that."""
+        """Serve no further request until the client reads its responses, which it must do within the idle timeout."""
         self._is_full = True
         self._deadline = self._loop.time() + self._limits.idle
 
@@ -242,18 +247,18 @@ class Connection(asyncio.Protocol, Client):
         return self._loop.time() + (self._limits.head if self._reader.is_in_head else self._limits.body)
 
     def _acknowledge(self) -> None:
-        """Acknowledge a part of a request at once.
+        """Send a TCP acknowledgement for a partial request immediately.
 
-        Many clients write head and body separately, and their hosts hold the body back until the head is acknowledged
-        (Nagle's algorithm; RFC 1122, section 4.2.3.4). A delayed acknowledgement would cost 40 ms.
+        Many clients write the head and the body separately, and their hosts hold back the body until the head is
+        acknowledged (Nagle's algorithm; RFC 1122, section 4.2.3.4). A delayed acknowledgement would cost 40 ms.
         """
         if not self._transport.is_closing():
             self._transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
 
     def _reject(self, why: parsing.Rejection) -> None:
-        """Read nothing more, and send the rejection after the responses to earlier requests.
+        """Stop reading, and send the rejection after the responses to earlier requests.
 
-        If those take too much memory, close the connection at once.
+        If those requests use too much memory, close the connection immediately.
         """
         self._rejection = why
         self._shared.rejections[why] += 1
@@ -292,7 +297,7 @@ class Connection(asyncio.Protocol, Client):
             self._set_timer(now + self._limits.linger)
 
     def _next_check(self, now: float) -> float:
-        """Return when to check: at the deadline, but before any later deadline could pass."""
+        """Return when the timer should fire: at the deadline, but no later than any new deadline could expire."""
         limits = self._limits
         latest = now + min(limits.first_byte, limits.head, limits.body, limits.idle)
         if self._deadline is None or self._deadline <= now:
@@ -312,9 +317,9 @@ class Server:
         rejections: Mapping[parsing.Rejection, bytes] = parsing.REJECTION_RESPONSES,
         balance: Balance | None = None,
     ) -> None:
-        """Serve ``application``, over TLS if there is a context; ``rejections`` has the complete response to each.
+        """Serve ``application``, over TLS if ``tls`` is given. ``rejections`` maps each rejection to its response.
 
-        ``balance`` shares clients out among processes that accept on the same socket.
+        ``balancer`` distributes clients among the processes that accept on the same socket.
         """
         self._shared = SharedState(application, limits or parsing.Limits(), clock, rejections, balance)
         self._tls = tls
@@ -325,7 +330,7 @@ class Server:
         self._stopping.set()
 
     def samples(self) -> Iterator[metrics.Sample]:
-        """Return the samples of connections."""
+        """Return the metric samples about connections."""
         yield metrics.CONNECTIONS.sample(len(self._shared.connections))
         for why, count in self._shared.rejections.items():
             yield metrics.REJECTIONS.sample(count, why.name.lower())

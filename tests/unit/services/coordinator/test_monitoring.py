@@ -68,6 +68,6 @@ def test_a_notice_is_logged_and_posted() -> None:
 
 def test_a_receiver_beyond_this_host_without_https_is_refused_and_not_repeated() -> None:
     """A URL may hold a secret."""
-    with pytest.raises(OperatorError, match="not https") as refused:
+    with pytest.raises(OperatorError, match="must use https") as refused:
         webhooks_at(["http://hooks.example/secret"], SystemRandomness(), lambda *_, **__: None)
     assert "secret" not in refused.value.problem

@@ -290,5 +290,5 @@ def test_a_key_that_a_stranger_gives_is_refused():
     false.person = person("stranger", Permission.VOUCH)
     false.identity = type(false.identity)(operator=false.person.operator.id, key=false.person.key)
     false.start()
-    with pytest.raises(KeysteadError, match="not the answer of an authentication service"):
+    with pytest.raises(KeysteadError, match="not from an authentication service"):
         asyncio.run(hosts.service(hosts.first).keys())
