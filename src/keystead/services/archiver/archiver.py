@@ -1,4 +1,4 @@
-"""Follows the modules' audit trails: copies finished parts, sends events, and lets modules remove what is archived."""
+"""Follows the modules' audit trails: copies finished files, sends events, and lets modules remove archived files."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Iterator, Sequence
@@ -20,26 +20,25 @@ from keystead.services.archiver.archives import Archive, next_trail, trails_amon
 from keystead.services.archiver.module_trail import ModuleTrail
 
 INTERVAL: Final = 5.0
-"""Seconds between two looks at a module's trail."""
 
 Reporter: TypeAlias = Callable[..., object]
-"""Logs an event with its fields; the same event rarely."""
+"""Logs an event with its fields, and rate-limits repetitions."""
 
 
 class EventSink(Protocol):
-    """Receives events, such as a log collector."""
+    """A destination for audit events, such as a log collector."""
 
     name: str
 
     def send(self, entries: Iterator[AuditEntry], /) -> None:
-        """Send the events, and return when all are received; blocks, and raises OSError."""
+        """Send the events, and block until all have been received; raises OSError."""
 
 
 class Position(msgspec.Struct, frozen=True, array_like=True):
-    """How far a trail was sent to a log collector."""
+    """How much of an audit trail has been sent to a log collector."""
 
     part: int
-    """The last part that was sent completely."""
+    """Number of the last audit file that was sent completely."""
     digest: bytes
     """Digest of its last block; empty if unknown."""
 
@@ -48,47 +47,47 @@ _POSITIONS: Final[StrictCodec[Position]] = StrictCodec(Position, "a position in 
 
 
 class TrailCopy:
-    """The copy of a module's trail in one archive."""
+    """The copy of a module's audit trail in one archive."""
 
     def __init__(self, archive: Archive, source: ModuleTrail, report: Reporter) -> None:
-        """``report`` receives the events for the log."""
+        """``report`` logs events."""
         self.name = archive.name
         self._archive = archive
         self._source = source
         self._report = report
         self.last = 0
-        """Number of the last archived part; 0 if there is none, or the archive has not answered yet."""
+        """Number of the last archived audit file; 0 if there is none, or the archive has not responded yet."""
         self.missing = 0
-        """Number of finished parts that are not archived yet."""
+        """Number of finished audit files that are not archived yet."""
         self._module: bytes | None = None
-        """The module whose trail this is; None if the archive has to be asked how far it is."""
+        """The module that owns the audit trail; None if the archive must be queried for its position."""
         self._trails: list[str] = []
-        """The module's trails in the archive. The last one is continued."""
+        """The module's audit trails in the archive. New files are appended to the last one."""
         self._reader: TrailReader | None = None
-        """At the end of the last archived part; None if the next one has to begin another trail."""
+        """Positioned at the end of the last archived file; None if the next file must start a new trail."""
 
     async def update(self, status: archiving.TrailStatus) -> None:
-        """Verify and store every finished part that the archive lacks."""
+        """Verify and store every finished audit file that the archive lacks."""
         if not 0 < status.first <= status.last:
             return
         self.missing = _missing(status, self.last)
         if self._module != status.module or self.last > status.last:
             await self._find(status)
-        self._module = None  # after any error, the archive is asked again
+        self._module = None  # after any error, query the archive again
         for part in range(max(self.last + 1, status.first), status.last + 1):
             await asyncio.to_thread(self._store, status.module, part, await self._source.read(part))
             self.missing = status.last - part
         self.missing, self._module = 0, status.module
 
     def read(self, part: int) -> bytes | None:
-        """Return an archived part; None if the archive does not have it. Blocks."""
+        """Return an archived audit file, or None if the archive does not have it. Blocks."""
         for trail in reversed(self._trails):
             if self._archive.has(trail, part):
                 return self._archive.read(trail, part)
         return None
 
     def _store(self, module: bytes, part: int, content: bytes) -> None:
-        """Store the next part. If it does not continue the trail, it begins another one."""
+        """Store the next audit file. If it does not continue the archived trail, start a new trail."""
         whole, reader = b"", None
         if self._reader is not None:
             with suppress(TrailBroken):
@@ -102,7 +101,7 @@ class TrailCopy:
             self._report("trail_damaged", module=module.hex(), part=part, reason="see keystead audit verify")
 
     def _begin_trail(self, module: bytes) -> None:
-        """Choose the name of another trail."""
+        """Choose the name of a new trail in the archive."""
         self._trails = _trails_of(module, self._archive.trails())
         if self._trails and not self._archive.parts(self._trails[-1]):
             return  # an interruption left it empty
@@ -113,11 +112,11 @@ class TrailCopy:
                 module=module.hex(),
                 archive=self.name,
                 trail=self._trails[-1],
-                reason="the module was restored, lost parts of its trail, or somebody replaced it: compare both trails",
+                reason="the module was restored, lost audit files, or had its trail replaced: compare both trails",
             )
 
     async def _find(self, status: archiving.TrailStatus) -> None:
-        """Find out which archived trail the module continues, and how far that is."""
+        """Find the archived trail that the module's trail continues, and its last file."""
         trails = _trails_of(status.module, await asyncio.to_thread(self._archive.trails))
         for count in range(len(trails), 0, -1):
             parts = await asyncio.to_thread(self._archive.parts, trails[count - 1], status.first - 1)
@@ -136,9 +135,9 @@ def _trails_of(module: bytes, trails: Iterable[str]) -> list[str]:
 
 
 def _read_to_end(reader: TrailReader, part: bytes) -> tuple[bytes, TrailReader | None]:
-    """Verify a part; return it without what a crash left behind it, and the reader, or None if the part is damaged.
+    """Verify an audit file, and return it without any torn tail left by a crash, together with the reader.
 
-    Raises TrailBroken if the part does not follow the one before.
+    The reader is None if the file is damaged. Raises TrailBroken if the file does not follow the previous one.
     """
     try:
         for _ in reader.read(part):
@@ -153,7 +152,7 @@ def _read_to_end(reader: TrailReader, part: bytes) -> tuple[bytes, TrailReader |
 
 
 def _is_same_trail(archived: bytes, present: bytes, *, is_next: bool) -> bool:
-    """Return whether a part on the module's disk is the archived one or, with ``is_next``, follows it."""
+    """Return whether a file on the module's disk equals the archived one or, with ``is_next``, follows it."""
     if not is_next:
         return _read_to_end(TrailReader(), present)[0] == archived
     _, reader = _read_to_end(TrailReader(), archived)
@@ -163,7 +162,7 @@ def _is_same_trail(archived: bytes, present: bytes, *, is_next: bool) -> bool:
 
 
 class Removal:
-    """Lets a module remove the parts that every archive has."""
+    """Lets a module remove the audit files that every archive has."""
 
     def __init__(self, copies: Sequence[TrailCopy], source: ModuleTrail, key: OperatorKey) -> None:
         """``key`` signs the acknowledgements."""
@@ -172,38 +171,38 @@ class Removal:
         self._key = key
 
     async def update(self, status: archiving.TrailStatus) -> None:
-        """Read the oldest parts back from every archive, and acknowledge them, while the module wants to remove any."""
+        """Read the oldest files back from every archive and acknowledge them, while any is due for removal."""
         while status.due and self._copies and min(copy.last for copy in self._copies) >= status.first:
             part = status.first
             digests = {(await asyncio.to_thread(_digest, copy, part)) for copy in self._copies}
             if len(digests) > 1:
-                raise TrailBroken(f"the archives differ in part {part}")
+                raise TrailBroken(f"the archives have different versions of audit file {part}")
             acknowledgement = archiving.Acknowledgement(1, status.module, part, digests.pop())
             await self._source.remove(archiving.sign_acknowledgement(acknowledgement, self._key))
             status = await self._source.status()
 
 
 def _missing(status: archiving.TrailStatus, last: int) -> int:
-    """Return how many finished parts follow the last one that a destination has."""
+    """Return how many finished audit files follow the last one that a destination has."""
     return max(status.last - max(last, status.first - 1), 0)
 
 
 def _digest(copy: TrailCopy, part: int) -> bytes:
-    """Read a part back from an archive, verify it, and return the digest of its last block; raises TrailBroken."""
+    """Read back and verify an archived audit file, and return the digest of its last block; raises TrailBroken."""
     archived = copy.read(part)
     _, reader = (b"", None) if archived is None else _read_to_end(TrailReader(), archived)
     if reader is None or reader.part != part:
-        raise TrailBroken(f"the archive {copy.name} does not have part {part}, or it is damaged there")
+        raise TrailBroken(f"audit file {part} is missing or damaged in the archive {copy.name}")
     return reader.digest
 
 
 class Delivery:
-    """Sends the events of a module's trail to a log collector, each part until it is received."""
+    """Sends the events of a module's audit trail to a log collector, retrying each file until it is received."""
 
     def __init__(
         self, sink: EventSink, source: ModuleTrail, copies: Sequence[TrailCopy], disk: Disk, report: Reporter
     ) -> None:
-        """``copies`` have the parts that the module has removed, and ``disk`` stores how far the collector is."""
+        """``copies`` supply the files that the module has removed; ``disk`` stores the delivery position."""
         self.name = sink.name
         self._sink = sink
         self._source = source
@@ -211,10 +210,10 @@ class Delivery:
         self._disk = disk
         self._report = report
         self.missing = 0
-        """Number of finished parts that are not sent yet."""
+        """Number of finished audit files that are not sent yet."""
 
     async def update(self, status: archiving.TrailStatus) -> None:
-        """Send every finished part that the collector lacks."""
+        """Send every finished audit file that the collector lacks."""
         file = f"{status.module.hex()}-{sha256(self.name.encode()).hex()[:16]}"
         stored = self._disk.read(file)
         start = Position(max(status.first, 1) - 1, b"")
@@ -225,26 +224,28 @@ class Delivery:
             self.missing = missing
             content = await self._read(position.part + 1, status)
             if content is None or position.digest not in (b"", read_header(content).previous):
-                position = start  # the trail has begun again, or a part is in no archive
+                position = start  # the trail has restarted, or no archive has the file
                 continue
             position = Position(position.part + 1, await asyncio.to_thread(self._send, content))
             self._disk.write(file, _POSITIONS.encode(position))
         self.missing = 0
 
     async def _read(self, part: int, status: archiving.TrailStatus) -> bytes | None:
-        """Return a part from the module, or else from an archive; None if neither has it."""
+        """Return an audit file from the module, or else from an archive; None if neither has it."""
         if part >= status.first:
             return await self._source.read(part)
         for copy in self._copies:
             if not copy.last:
-                raise PeerUnavailable(f"part {part} may be in the archive {copy.name}, which has not answered yet")
+                raise PeerUnavailable(
+                    f"audit file {part} may be in the archive {copy.name}, which has not responded yet"
+                )
             archived = await asyncio.to_thread(copy.read, part)
             if archived is not None:
                 return archived
         return None
 
     def _send(self, content: bytes) -> bytes:
-        """Send a part, and return the digest of its last block; empty if the part is damaged."""
+        """Send an audit file's events, and return the digest of its last block; empty if the file is damaged."""
         reader = TrailReader()
         damage: list[Refusal] = []
         self._sink.send(_intact(reader, content, damage))
@@ -255,7 +256,7 @@ class Delivery:
 
 
 def _intact(reader: TrailReader, content: bytes, damage: list[Refusal]) -> Iterator[AuditEntry]:
-    """Return the uses in a part up to the first damage, which is added to the list."""
+    """Yield the entries of an audit file up to the first error, which is appended to ``damage``."""
     try:
         yield from reader.read(content)
     except Refusal as refusal:
@@ -263,7 +264,7 @@ def _intact(reader: TrailReader, content: bytes, damage: list[Refusal]) -> Itera
 
 
 class Archiver:
-    """Follows the trails of all modules of a host."""
+    """Follows the audit trails of all modules on a host."""
 
     def __init__(
         self,
@@ -275,7 +276,7 @@ class Archiver:
         disk: Disk,
         report: Reporter,
     ) -> None:
-        """``modules`` returns the addresses at which modules give their trails now."""
+        """``modules`` returns the addresses at which modules currently serve their audit trails."""
         self._network = network
         self._modules = modules
         self._archives = archives
@@ -287,12 +288,12 @@ class Archiver:
         """One for each trail and destination."""
 
     def samples(self) -> Iterator[Sample]:
-        """Return how many parts each destination lacks."""
+        """Return metric samples of how many audit files each destination lacks."""
         for name in dict.fromkeys(one.name for one in self._destinations):
             yield TRAIL_MISSING.sample(sum(one.missing for one in self._destinations if one.name == name), name)
 
     async def run(self) -> None:
-        """Follow every module, also those that start later, until cancelled."""
+        """Follow every module, including those that start later, until cancelled."""
         followed: set[str] = set()
         async with asyncio.TaskGroup() as tasks:
             while True:
@@ -301,13 +302,13 @@ class Archiver:
                     for job in self._jobs(address):
                         tasks.create_task(job)
                 await asyncio.sleep(INTERVAL)
-                if not followed and not self._modules():  # at the start they need a moment
+                if not followed and not self._modules():  # checked after the sleep, to give modules time to start
                     self._report(
                         "no_module_found", reason="no module has a socket for its audit trail: see audit_listen"
                     )
 
     def _jobs(self, address: str) -> Iterator[Coroutine[object, object, None]]:
-        """Return a coroutine for each destination of a module's trail, so that none waits for another."""
+        """Yield one coroutine for each destination of a module's audit trail, so that none waits for another."""
         source = ModuleTrail(self._network, address)
         copies = [TrailCopy(archive, source, self._report) for archive in self._archives]
         deliveries = [Delivery(sink, source, copies, self._disk, self._report) for sink in self._sinks]

@@ -1,4 +1,4 @@
-"""Archives of audit trails: a folder for each trail, with a file for each part (``spec/audit-archive.md``)."""
+"""Audit archives: one directory per audit trail, containing its audit files (``spec/audit-archive.md``)."""
 
 import errno
 import os
@@ -15,56 +15,56 @@ _PART: Final = re.compile(r"([0-9]{1,16})\.log")
 
 
 class Archive(Protocol):
-    """Stores parts of audit trails. All methods block, and raise OSError or PeerUnavailable."""
+    """Stores audit files, called parts. All methods block, and raise OSError or PeerUnavailable."""
 
     name: str
     """The directory or URL, as in the configuration."""
 
     def trails(self) -> list[str]:
-        """Return the names of all trails, those of one module in the order in which they began."""
+        """Return the names of all audit trails. Each module's trails are in the order in which they began."""
 
     def parts(self, trail: str, first: int = 0) -> list[int]:
-        """Return the numbers of a trail's parts from ``first`` on, ascending."""
+        """Return the numbers of a trail's audit files in ascending order, starting at ``first``."""
 
     def has(self, trail: str, part: int) -> bool:
-        """Return whether the archive has a part."""
+        """Return whether the archive has an audit file."""
 
     def read(self, trail: str, part: int, size: int = -1) -> bytes:
-        """Return a part, or up to ``size`` bytes of its beginning."""
+        """Return an audit file, or only its first ``size`` bytes."""
 
     def store(self, trail: str, part: int, content: bytes) -> None:
-        """Store a part durably; raises TrailBroken if there is another part with this number."""
+        """Store an audit file durably; raises TrailBroken if a different file has this number."""
 
 
 class DirectoryArchive:
     """An archive in a directory, such as another disk or a network file system."""
 
     def __init__(self, directory: Path, disk: Callable[[Path], Disk]) -> None:
-        """``disk`` writes files in a folder durably."""
+        """``disk`` returns a durable writer for a directory."""
         self.name = str(directory)
         self._directory = directory
         self._disk = disk
 
     def trails(self) -> list[str]:
-        """Return the names of all trails."""
+        """Return the names of all audit trails."""
         return trails_among(path.name for path in self._directory.iterdir())
 
     def parts(self, trail: str, first: int = 0) -> list[int]:
-        """Return the numbers of a trail's parts from ``first`` on, ascending."""
+        """Return the numbers of a trail's audit files in ascending order, starting at ``first``."""
         return parts_among((path.name for path in (self._directory / trail).iterdir()), first)
 
     def has(self, trail: str, part: int) -> bool:
-        """Return whether the archive has a part."""
+        """Return whether the archive has an audit file."""
         self._require_mounted()
         return (self._directory / trail / part_name(part)).exists()
 
     def read(self, trail: str, part: int, size: int = -1) -> bytes:
-        """Return a part, or up to ``size`` bytes of its beginning."""
+        """Return an audit file, or only its first ``size`` bytes."""
         with (self._directory / trail / part_name(part)).open("rb") as file:
             return file.read(size)
 
     def store(self, trail: str, part: int, content: bytes) -> None:
-        """Store a part durably; raises TrailBroken if there is another part with this number."""
+        """Store an audit file durably; raises TrailBroken if a different file has this number."""
         self._require_mounted()
         disk = self._disk(self._directory / trail)
         present = disk.read(part_name(part))
@@ -80,24 +80,24 @@ class DirectoryArchive:
 
 
 def part_name(part: int) -> str:
-    """Return the name of a part's file, which sorts like its number."""
+    """Return the name of an audit file. Names sort in the same order as numbers."""
     return f"{part:010}.log"
 
 
 def trails_among(names: Iterable[str]) -> list[str]:
-    """Return the names that are trails, those of one module in the order in which they began."""
+    """Return those names that are audit trails. Each module's trails are in the order in which they began."""
     found = [(match[1], int(match[2] or 1), match[0]) for match in map(_TRAIL.fullmatch, names) if match]
     return [name for _, _, name in sorted(found)]
 
 
 def parts_among(names: Iterable[str], first: int) -> list[int]:
-    """Return the numbers of the parts with these file names, from ``first`` on, ascending."""
+    """Return the numbers in these audit file names in ascending order, starting at ``first``."""
     numbers = (int(match[1]) for match in map(_PART.fullmatch, names) if match)
     return sorted(number for number in numbers if number >= first)
 
 
 def next_trail(module: bytes, trails: Iterable[str]) -> str:
-    """Return the name for another trail of a module, given the names of all trails."""
+    """Return the name for a module's next audit trail, given the names of all existing trails."""
     taken = [name for name in trails_among(trails) if name.startswith(module.hex())]
     if not taken:
         return module.hex()
@@ -105,6 +105,6 @@ def next_trail(module: bytes, trails: Iterable[str]) -> str:
 
 
 def require_same(present: bytes, content: bytes, trail: str, part: int) -> None:
-    """Raise TrailBroken unless the archived part is the one to be stored."""
+    """Raise TrailBroken unless the archived file is identical to the one being stored."""
     if present != content:
-        raise TrailBroken(f"the archive has another part {part} of the trail {trail}, which is not replaced")
+        raise TrailBroken(f"the archive has a different audit file {part} in the trail {trail}; it is not replaced")

@@ -19,17 +19,15 @@ from keystead.core.audit.reading import AuditEntry
 PORT: Final = 6514
 """The port that RFC 5425 assigns."""
 TIMEOUT: Final = 30.0
-"""Seconds to connect, and for each write or read."""
+"""Applies to connecting, and to each write or read."""
 _PRIORITY: Final = 13 * 8 + 6
 """Facility "log audit", severity "informational"."""
 _AT_ONCE: Final = 100
-"""Messages in one write."""
 _PAUSE: Final = 0.01
-"""Seconds between two looks whether all data was acknowledged."""
 
 
 class Collector:
-    """A log collector. ``send`` blocks."""
+    """The client of one log collector. ``send`` blocks."""
 
     def __init__(self, host: str, port: int, tls: ssl.SSLContext, sender: str) -> None:
         """``tls`` verifies the collector; ``sender`` is the name of this host in the messages."""
@@ -41,8 +39,8 @@ class Collector:
     def send(self, entries: Iterable[AuditEntry]) -> None:
         """Send the events, and return when the collector has read all of them; raises OSError.
 
-        Syslog has no acknowledgement. But a collector that closes a connection with unread data resets it, and TCP
-        tells whether all data arrived before.
+        Syslog has no acknowledgements. However, a collector that closes a connection with unread data resets it, and
+        TCP reports whether all data arrived before the close.
         """
         with (
             socket.create_connection(self._address, TIMEOUT) as plain,
@@ -55,20 +53,20 @@ class Collector:
 
 
 def message(entry: AuditEntry, sender: str) -> bytes:
-    """Return an event as a message, after its length."""
+    """Return an audit event as a syslog message with its length prefix."""
     time = datetime.fromtimestamp(entry.time / 1000, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
     text = f"<{_PRIORITY}>1 {time} {sender or '-'} keystead - audit - {event_line(entry)}".encode()
     return b"%d %s" % (len(text), text)
 
 
 def _close(connection: ssl.SSLSocket) -> None:
-    """Close our direction, and wait until the collector has read everything and closed its own; raises OSError."""
+    """Shut down sending, and wait until the collector has read everything and closed its side; raises OSError."""
     with suppress(ssl.SSLError):  # many collectors just close the TCP connection
         connection.unwrap()
     connection.shutdown(socket.SHUT_WR)
     while connection.recv(_AT_ONCE):
         pass
-    # It may have closed its end before our last messages arrived. Then it never acknowledges them.
+    # If the collector closed its side before our last messages arrived, it never acknowledges them.
     wait_until_acknowledged(connection, TIMEOUT)
 
 

@@ -1,4 +1,4 @@
-"""Reads the finished parts of a module's audit trail."""
+"""Reads the finished files of a module's audit trail."""
 
 from keystead.core.audit import archiving
 from keystead.core.ports import Network
@@ -6,7 +6,7 @@ from keystead.transport.trail_client import ask
 
 
 class ModuleTrail:
-    """The audit trail on a module's disk. All methods raise PeerUnavailable, or the module's Refusal."""
+    """Accesses the audit trail on a module's disk. All methods raise PeerUnavailable, or the module's Refusal."""
 
     def __init__(self, network: Network, address: str) -> None:
         """Use the module that listens at this address."""
@@ -14,11 +14,11 @@ class ModuleTrail:
         self._network = network
 
     async def status(self) -> archiving.TrailStatus:
-        """Return which parts are finished."""
+        """Return which audit files are finished."""
         return await ask(self._network, self.address, archiving.ReadTrail(), archiving.TrailStatus)
 
     async def read(self, part: int) -> bytes:
-        """Return a finished part, which may end with zeros."""
+        """Return a finished audit file, which may end with zeros."""
         pieces: list[bytes] = []
         while not pieces or pieces[-1]:
             request = archiving.ReadPart(part, sum(map(len, pieces)))
@@ -26,5 +26,5 @@ class ModuleTrail:
         return b"".join(pieces)
 
     async def remove(self, request: archiving.RemovePart) -> None:
-        """Have the module remove its oldest part."""
+        """Have the module remove its oldest audit file."""
         await ask(self._network, self.address, request, archiving.PartRemoved)

@@ -1,7 +1,7 @@
-"""An archive in a bucket of Amazon S3, or of a storage system that speaks its protocol.
+"""An audit archive in a bucket of Amazon S3 or of an S3-compatible store.
 
-Credentials, region and endpoint come from where every AWS SDK looks for them. A bucket with Object Lock and a default
-retention protects the parts even from the archiver's own credentials.
+Credentials, region and endpoint come from the standard AWS SDK configuration. A bucket with Object Lock and a default
+retention period protects the audit files even from the archiver's own credentials.
 """
 
 from collections.abc import Iterator
@@ -23,7 +23,7 @@ class BucketArchive:
     """An archive in a bucket, below a prefix."""
 
     def __init__(self, url: str) -> None:
-        """Take ``s3://BUCKET/PREFIX``; raises FormatError, PeerUnavailable."""
+        """``url`` has the format ``s3://BUCKET/PREFIX``; raises FormatError, PeerUnavailable."""
         parts = urlsplit(url)
         if not parts.netloc or parts.query or parts.fragment:
             raise FormatError("write s3://BUCKET/PREFIX")
@@ -34,19 +34,19 @@ class BucketArchive:
             self._client: Any = boto3.client("s3", config=_CONFIG)  # its methods are made at run time
 
     def trails(self) -> list[str]:
-        """Return the names of all trails."""
+        """Return the names of all audit trails."""
         folders = (entry["Prefix"] for page in self._pages(self._prefix) for entry in page.get("CommonPrefixes", ()))
         return archives.trails_among(folder.removeprefix(self._prefix).rstrip("/") for folder in folders)
 
     def parts(self, trail: str, first: int = 0) -> list[int]:
-        """Return the numbers of a trail's parts from ``first`` on, ascending."""
+        """Return the numbers of a trail's audit files in ascending order, starting at ``first``."""
         folder = f"{self._prefix}{trail}/"
         after = folder + archives.part_name(first - 1) if first > 0 else folder
         names = (entry["Key"] for page in self._pages(folder, after) for entry in page.get("Contents", ()))
         return archives.parts_among((name.removeprefix(folder) for name in names), first)
 
     def has(self, trail: str, part: int) -> bool:
-        """Return whether the archive has a part."""
+        """Return whether the archive has an audit file."""
         try:
             with _errors():
                 self._client.head_object(Bucket=self._bucket, Key=self._key(trail, part))
@@ -55,14 +55,14 @@ class BucketArchive:
         return True
 
     def read(self, trail: str, part: int, size: int = -1) -> bytes:
-        """Return a part, or up to ``size`` bytes of its beginning."""
+        """Return an audit file, or only its first ``size`` bytes."""
         piece = {} if size < 0 else {"Range": f"bytes=0-{size - 1}"}
         with _errors():
             found = self._client.get_object(Bucket=self._bucket, Key=self._key(trail, part), **piece)
             return bytes(found["Body"].read())
 
     def store(self, trail: str, part: int, content: bytes) -> None:
-        """Store a part durably; raises TrailBroken if there is another part with this number."""
+        """Store an audit file durably; raises TrailBroken if a different file has this number."""
         try:
             with _errors():
                 self._client.put_object(Bucket=self._bucket, Key=self._key(trail, part), Body=content, IfNoneMatch="*")
@@ -87,7 +87,7 @@ class _MissingError(PeerUnavailable):
 
 
 _KINDS: Final = {"PreconditionFailed": _AlreadyThereError, "404": _MissingError}
-"""Errors that the archive expects, by their codes. An answer to HEAD has no code, but its status."""
+"""Exception types by S3 error code. A response to HEAD has only its HTTP status as the code."""
 
 
 @contextmanager

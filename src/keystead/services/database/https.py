@@ -1,4 +1,4 @@
-"""Asks etcd and Patroni, which speak JSON over HTTPS and demand a certificate."""
+"""A client for etcd and Patroni, which speak JSON over HTTPS and require a client certificate."""
 
 import asyncio
 import ssl
@@ -15,18 +15,16 @@ T = TypeVar("T")
 
 LOOPBACK: Final = "127.0.0.1"
 _PATIENCE: Final = 3.0
-"""Seconds for each step of a request."""
+"""Applies to each connect, send and receive."""
 _LONGEST: Final = 1 << 20
-"""Bytes of an answer."""
 _SHOWN: Final = 200
-"""Bytes of a refusal that are logged."""
 
 
 class JsonServer:
-    """A server that is known by one certificate."""
+    """The client of one server, which is authenticated by a single trusted certificate."""
 
     def __init__(self, host: str, port: int, trusted: bytes, certificate: str, key: str) -> None:
-        """``certificate`` and ``key`` are the files of this host."""
+        """``certificate`` and ``key`` are the paths of this host's client certificate and private key."""
         self._host, self._port = host, port
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         tls.load_verify_locations(cadata=trusted.decode())
@@ -34,14 +32,14 @@ class JsonServer:
         self._http = HttpClient(_PATIENCE, _LONGEST, tls)
 
     async def ask(self, method: str, path: str, kind: type[T], body: object = None) -> T:
-        """Return the answer to a request; raises PeerUnavailable."""
+        """Return the response, decoded as ``kind``; raises PeerUnavailable."""
         try:
             return msgspec.json.decode(await self.send(method, path, body), type=kind, strict=False)
         except msgspec.DecodeError:
             raise PeerUnavailable(f"{self._host}:{self._port} has given a strange answer to {path}") from None
 
     async def send(self, method: str, path: str, body: object = None) -> bytes:
-        """Return the answer to a request as it is; raises PeerUnavailable."""
+        """Return the raw response body; raises PeerUnavailable."""
         try:
             return await asyncio.to_thread(
                 self._send, method, path, None if body is None else msgspec.json.encode(body)

@@ -1,7 +1,8 @@
-"""The domain whose members may get domain keys.
+"""Tracks the domain's members, which are the only permitted recipients of domain keys.
 
-The module could ask for a key for anybody. So the device service itself verifies which members a quorum has approved:
-from the documents that the coordinator publishes, and from the installed domain token that the module shows.
+A compromised module could request a key for any recipient. The device service therefore verifies for itself which
+members a quorum has approved, using the documents that the coordinator publishes and the installed domain token that
+the module presents.
 """
 
 from collections.abc import Callable, Sequence
@@ -14,18 +15,18 @@ from keystead.persistence.domain_directory import DomainDirectory
 
 
 class FollowedDomain:
-    """The newest state of the domain that this process has seen. It never goes back."""
+    """The newest domain state that this process has seen. It never reverts to an older one."""
 
     def __init__(self, published: Callable[[], DomainDirectory]) -> None:
-        """``published`` returns the verified documents; it is first called when a domain key is to be wrapped."""
+        """``read_published`` returns the verified documents. It is first called when a domain key is needed."""
         self._published = published
         self._newest: tuple[DomainState, bytes] | None = None
-        """State and hash."""
+        """The state and the hash of its domain token."""
 
     def follow(self, token: bytes, promises: Sequence[bytes]) -> None:
-        """Verify an installed domain token, and use its state if it is newer.
+        """Verify an installed domain token, and adopt its state if it is newer.
 
-        Raises what ``succession.accept`` and ``require_promises`` raise, OperatorError if the documents are missing.
+        Raises a Refusal if the token or its promises are invalid, and OperatorError if the documents are missing.
         """
         state, known = self._refreshed()
         if domain_token.token_hash(token) == known:

@@ -1,4 +1,4 @@
-"""The PIN for a device, in a file. A wrong one is tried only once: devices lock users out after a few errors."""
+"""Reads a device's PIN from a file. A wrong PIN is tried only once, because devices lock users out."""
 
 from pathlib import Path
 from typing import Final
@@ -11,15 +11,15 @@ _REFUSED: Final = "refused-pin"
 
 
 class PinFile:
-    """The first line of a file. After the device refused it, the file has to change before it is tried again."""
+    """A PIN in the first line of a file. Once the device rejects it, the file must change before it is tried again."""
 
     def __init__(self, path: Path, disk: Disk) -> None:
-        """Remember refusals on this disk, so that a restart does not try again."""
+        """Rejections are recorded on ``disk``, so that a restart does not try the PIN again."""
         self._path = path
         self._disk = disk
 
     def read(self) -> str:
-        """Return the PIN; raises OperatorError if it cannot be read, or if the device has refused it."""
+        """Return the PIN; raises OperatorError if it cannot be read or the device has rejected it."""
         try:
             pin, _, _ = decode_text(self._path.read_bytes()).partition("\n")
             was_refused = self._disk.read(_REFUSED) == self._version()
@@ -35,10 +35,10 @@ class PinFile:
         return pin.rstrip("\r")
 
     def refuse(self) -> None:
-        """Do not return this PIN again."""
+        """Record that the device rejected this PIN, so that ``read`` does not return it again."""
         self._disk.write(_REFUSED, self._version())
 
     def _version(self) -> bytes:
-        """Return what changes whenever somebody writes the file, and says nothing about its content."""
+        """Return a value that changes whenever the file is written, and reveals nothing about its content."""
         found = self._path.stat()
         return f"{found.st_ino} {found.st_mtime_ns}".encode()

@@ -1,4 +1,4 @@
-"""Serves the security module. The keys that it opens are forgotten when its connection ends."""
+"""Serves the security module's requests. The keys that it opens are closed when its connection ends."""
 
 from collections.abc import Callable, Mapping
 from itertools import count
@@ -13,18 +13,18 @@ from keystead.services.device.token import KeyObject, Token
 
 
 class KeyInUse(NamedTuple):
-    """A key that the module uses."""
+    """A key that the module has opened."""
 
     key: KeyObject
     is_shared: bool
-    """Whether other members have it too. It is then in this device only until it is closed."""
+    """Whether other members also have the key. If so, it stays in this device only until it is closed."""
 
 
 class DeviceConnection(ChannelHandler):
-    """One connection of the module. An invalid request closes it, and so does the loss of the device's session."""
+    """One connection from the module. It closes on an invalid request, or when the device's session is lost."""
 
     def __init__(self, token: Token, domain: FollowedDomain | None, report: Callable[[str], None]) -> None:
-        """Use this token, for domain keys too if there is a domain. ``report`` gets the reason of each failure."""
+        """Domain keys are supported only if ``domain`` is given. ``report`` logs the reason for each failure."""
         self._token = token
         self._domain = domain
         self._report = report
@@ -33,11 +33,11 @@ class DeviceConnection(ChannelHandler):
         self._numbers = count()
 
     def opened(self, channel: Channel) -> None:
-        """Take the channel for answers."""
+        """Store the channel for responses."""
         self._channel = channel
 
     def received(self, message: Buffer) -> None:
-        """Answer a request."""
+        """Respond to a request."""
         if self._channel is None:
             return
         answer: device.Answer
@@ -55,7 +55,7 @@ class DeviceConnection(ChannelHandler):
         self._channel.send(device.ANSWERS.encode(answer))
 
     def closed(self) -> None:
-        """Forget the keys."""
+        """Close all open keys."""
         self._channel = None
         for number in list(self._keys):
             self.close_key(device.CloseKey(number))
@@ -79,11 +79,11 @@ class DeviceConnection(ChannelHandler):
         return self._open(self._token.root_secret(request.generation), is_shared=False)
 
     def authenticate(self, request: device.Authenticate) -> device.Code:
-        """Compute a code with an opened key."""
+        """Compute an HMAC with an open key."""
         return device.Code(self._token.authenticate(self._opened(request.key).key, request.message))
 
     def close_key(self, request: device.CloseKey) -> device.Done:
-        """Forget a key; destroy it here if others have it too."""
+        """Close a key, and destroy this device's copy if it is a shared key."""
         closed = self._keys.pop(request.key, None)
         if closed is not None and closed.is_shared:
             self._token.discard(closed.key)
@@ -114,11 +114,11 @@ class DeviceConnection(ChannelHandler):
         modulus = self._followed().device_key(ModuleId(request.member))
         found = self._opened(request.key)
         if not found.is_shared:
-            raise FormatError("not a key that others may have")
+            raise FormatError("only shared keys can be wrapped for other members")
         return device.KeyWrapped(self._token.wrap(found.key, modulus))
 
     def show_domain(self, request: device.ShowDomain) -> device.Done:
-        """Follow the domain to the token that the module has installed."""
+        """Verify and adopt the domain token that the module has installed."""
         self._followed().follow(request.token, request.promises)
         return device.Done()
 
@@ -134,7 +134,7 @@ class DeviceConnection(ChannelHandler):
 
     def _opened(self, number: int) -> KeyInUse:
         if number not in self._keys:
-            raise FormatError("a key that is not open on this connection")
+            raise FormatError("the key is not open on this connection")
         return self._keys[number]
 
 

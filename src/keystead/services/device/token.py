@@ -1,6 +1,7 @@
 """The keys of one security module in a token of a PKCS #11 device.
 
-Each is a generic secret that cannot be read, for HMAC-SHA-512 alone. Calls block, and belong to one thread.
+Each key is a generic secret that cannot be read and can be used only for HMAC-SHA-512. Calls block, and must all come
+from one thread.
 """
 
 import time
@@ -20,23 +21,23 @@ from keystead.transport.pkcs11_errors import PASSING, is_lost
 T = TypeVar("T")
 Template: TypeAlias = Mapping[Attribute, Any]
 BITS: Final = 512
-"""Size of a secret. Some devices accept no shorter key for HMAC-SHA-512."""
+"""Some devices accept no shorter key for HMAC-SHA-512."""
 _OAEP: Final = (Mechanism.SHA_1, MGF.SHA1, None)
-"""What every device offers. OAEP does not rely on the collision resistance of its hash."""
+"""SHA-1 is the hash that every device supports. OAEP does not rely on its collision resistance."""
 _EXPONENT: Final = b"\x01\x00\x01"
 _ROOT_SECRET: Final[Template] = {Attribute.SENSITIVE: True, Attribute.EXTRACTABLE: False}
 _SHARED_KEY: Final[Template] = {Attribute.SENSITIVE: True, Attribute.EXTRACTABLE: True}
-"""Extractable means that it can be wrapped for other members. It cannot be read."""
+"""Extractable means that the key can be wrapped for other members. It still cannot be read."""
 _OTHER_USES: Final = (Attribute.ENCRYPT, Attribute.DECRYPT, Attribute.WRAP, Attribute.UNWRAP, Attribute.DERIVE)
-"""What no secret may be used for. ``DERIVE`` could bring out parts of it."""
+"""No secret may allow these uses. ``DERIVE`` could extract parts of it."""
 _FORMS: Final[tuple[Template, ...]] = (
     {},
-    # AWS CloudHSM refuses attributes that a generic secret cannot have, even if they are false.
+    # AWS CloudHSM rejects attributes that a generic secret cannot have, even if they are false.
     dict.fromkeys((*_OTHER_USES, Attribute.VERIFY), DEFAULT),
-    # YubiHSM 2 has a type of key for each hash function, from which the length follows.
+    # YubiHSM 2 has one key type per hash function, which implies the length.
     {Attribute.KEY_TYPE: KeyType.SHA512_HMAC, Attribute.VALUE_LEN: DEFAULT},
 )
-"""How devices take the template of a secret: what differs from what all should take. ``DEFAULT`` leaves out."""
+"""Vendor-specific overrides of a secret's template, tried in order. ``DEFAULT`` omits an attribute."""
 _REFUSED_TEMPLATES: Final = (
     exceptions.AttributeTypeInvalid,
     exceptions.AttributeValueInvalid,
@@ -44,7 +45,6 @@ _REFUSED_TEMPLATES: Final = (
     exceptions.TemplateInconsistent,
 )
 PAUSES: Final = (0.02, 0.1, 0.3)
-"""Seconds between attempts while the device is busy."""
 _REFUSED_LOGINS: Final = (
     exceptions.PinExpired,
     exceptions.PinIncorrect,
@@ -57,20 +57,20 @@ _CHECK: Final = "check that the device is connected and works"
 
 
 class KeyObject(Protocol):
-    """A secret in the device, which is used there."""
+    """A handle to a secret that stays in the device."""
 
     def sign(self, data: bytes, *, mechanism: Mechanism) -> bytes:
-        """Return the authentication code."""
+        """Return the message authentication code."""
 
     def destroy(self) -> None:
         """Destroy the secret."""
 
 
 class Token:
-    """A token, with the keys whose labels begin with the module's own name."""
+    """One module's keys in a token. Their labels start with a prefix derived from the module's name."""
 
     def __init__(self, library: str, label: str, pin: PinFile, name: bytes) -> None:
-        """Take the path of the library and the token's label. ``name`` tells modules apart that share a token."""
+        """``library`` is a path, and ``label`` the token's label. ``name`` distinguishes modules that share a token."""
         self._library = library
         self._label = label
         self._pin = pin
@@ -78,10 +78,10 @@ class Token:
         self._pair = f"{self._prefix}device"
         self._open: Session | None = None
         self.problem = ""
-        """Why the last call failed; empty if it did not."""
+        """The error of the last call; empty if it succeeded."""
 
     def connect(self) -> None:
-        """Log in, unless that was done; raises OperatorError."""
+        """Log in, unless already logged in; raises OperatorError."""
         self._session()
 
     def root_secrets(self) -> tuple[int, ...]:
@@ -95,10 +95,10 @@ class Token:
         return self._run(find)
 
     def create_root_secret(self, generation: int) -> None:
-        """Create the root secret of a generation. One that is there was never used, and is replaced."""
+        """Create the root secret of a generation. Any existing one was never used, and is replaced."""
 
         def create(session: Session) -> None:
-            self._destroy(session, generation)  # also that of an attempt that failed halfway
+            self._destroy(session, generation)  # including one left by an attempt that failed halfway
             _generated(session, self._named(generation), _ROOT_SECRET, store=True)
 
         self._run(create)
@@ -140,7 +140,7 @@ class Token:
         return self._run(find)
 
     def unwrap(self, wrapped: bytes, name: str) -> KeyObject:
-        """Return a key that was wrapped for this device, until ``discard``; raises SealError."""
+        """Unwrap a key that was wrapped for this device, where it stays until ``discard``; raises SealError."""
 
         def unwrap(session: Session) -> KeyObject:
             private: Any = session.get_key(object_class=ObjectClass.PRIVATE_KEY, label=self._pair)
@@ -161,17 +161,17 @@ class Token:
             except PASSING:
                 raise
             except exceptions.PKCS11Error as error:
-                session.generate_random(BITS)  # fails if not the wrapped key is at fault, but the session
+                session.generate_random(BITS)  # raises if the session is at fault rather than the wrapped key
                 raise SealError(f"the device does not unwrap the key: {type(error).__name__}") from None
 
         return self._run(unwrap)
 
     def generate(self, name: str) -> KeyObject:
-        """Return a new key, until ``discard``."""
+        """Generate a key, which stays in the device until ``discard``."""
         return self._run(lambda session: _generated(session, name, _SHARED_KEY, store=False))
 
     def wrap(self, key: KeyObject, modulus: bytes) -> bytes:
-        """Return a key, wrapped for the device that has the private key of this modulus."""
+        """Wrap a key for the device whose RSA public key has this modulus."""
 
         def wrap(session: Session) -> bytes:
             public: Any = session.create_object(
@@ -192,8 +192,8 @@ class Token:
         return self._run(wrap)
 
     def discard(self, key: KeyObject) -> None:
-        """Destroy a key in the device. Its wrapped copies are elsewhere."""
-        with suppress(DeviceUnavailable, OperatorError, PeerUnavailable):  # then it ended with the session
+        """Destroy a key in the device. Its wrapped copies are stored elsewhere."""
+        with suppress(DeviceUnavailable, OperatorError, PeerUnavailable):  # the key ended with the session
             self._run(lambda _: key.destroy())
 
     def authenticate(self, key: KeyObject, message: bytes) -> bytes:
@@ -207,10 +207,10 @@ class Token:
         return {Attribute.CLASS: ObjectClass.SECRET_KEY, Attribute.LABEL: self._named(generation)}
 
     def _run(self, work: Callable[[Session], T]) -> T:
-        """Do some work in the device, repeatedly while it is busy.
+        """Run ``work`` in the session, retrying while the device is busy.
 
-        Raises PeerUnavailable if the session is lost, and with it every open key; DeviceUnavailable if the device
-        refuses or stays busy; OperatorError if nobody can log in.
+        Raises PeerUnavailable if the session is lost, which closes every open key; DeviceUnavailable if the device
+        rejects the call or stays busy; OperatorError if the login fails.
         """
         try:
             done = self._repeat(work)
@@ -254,7 +254,7 @@ class Token:
         return self._open
 
     def _found(self) -> pkcs11.Token:
-        """Return the token; raises OperatorError if it is not there."""
+        """Return the token; raises OperatorError if it is not present."""
         try:
             library = pkcs11.lib(self._library)
         except exceptions.PKCS11Error as error:
@@ -275,7 +275,7 @@ class Token:
         )
 
     def _forget(self) -> None:
-        """Discard the session and the login; otherwise the next login is refused (CKR_USER_ALREADY_LOGGED_IN)."""
+        """Discard the session and the login; otherwise the next login fails with CKR_USER_ALREADY_LOGGED_IN."""
         self._open = None
         try:
             pkcs11.lib(self._library).finalize()
@@ -284,7 +284,6 @@ class Token:
 
 
 def _generated(session: Session, name: str, template: Template, *, store: bool) -> KeyObject:
-    """Return a new secret."""
     return _made(
         lambda form: session.generate_key(
             KeyType.GENERIC_SECRET,
@@ -299,9 +298,9 @@ def _generated(session: Session, name: str, template: Template, *, store: bool) 
 
 
 def _made(make: Callable[[Template], Any]) -> KeyObject:
-    """Return the secret that is made with the first form of its template that the device takes.
+    """Create a secret with the first template variant that the device accepts.
 
-    Raises the last refusal if it takes none.
+    Raises the last error if it accepts none.
     """
     for form in _FORMS[:-1]:
         with suppress(*_REFUSED_TEMPLATES):
@@ -309,8 +308,8 @@ def _made(make: Callable[[Template], Any]) -> KeyObject:
     return _for_codes_alone(make(_FORMS[-1]))
 
 
-def _for_codes_alone(key: Any) -> KeyObject:  # noqa: ANN401 - the library gives it a class by its attributes
-    """Return the secret; destroy it and raise AttributeValueInvalid if the device lets it be used for anything else."""
+def _for_codes_alone(key: Any) -> KeyObject:  # noqa: ANN401 - its class depends on its attributes
+    """Return the secret, or destroy it and raise AttributeValueInvalid if the device allows any other use of it."""
     if any(key.get_attributes(_OTHER_USES).values()):
         key.destroy()
         raise exceptions.AttributeValueInvalid

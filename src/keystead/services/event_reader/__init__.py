@@ -1,13 +1,14 @@
-"""The event reader: tells accounts who used their keys, from the audit trails of its host (``spec/event-lookup.md``).
+"""The event reader: shows accounts who used their keys, from its host's audit trails (``spec/event-lookup.md``).
 
-**Holds** an index of these trails by account.
+**Holds** an index of these audit trails by account.
 
 **Never** holds a key, or signs anything.
 
-**Who may call it:** front ends and links. It answers only what a module has permitted, for half a minute.
+**Who may call it:** front ends and links. It serves only queries with a module's permit, which is valid for half a
+minute.
 
-**If it is compromised:** the attacker reads who used which keys on this host. He can leave out, change or invent
-events, which front ends notice if a customer asks for all events up to now.
+**If it is compromised:** the attacker learns who used which keys on this host, and can omit, change or invent events.
+Front ends detect that when a customer requests all events up to the present.
 
-``follower`` reads the trail of one module into the index, and ``server`` answers.
+``follower`` reads one module's audit trail into the index, and ``server`` serves queries.
 """

@@ -13,15 +13,15 @@ from keystead.persistence.event_index import EventIndex, Position
 from keystead.transport.trail_client import ask
 
 Report: TypeAlias = Callable[..., object]
-"""Logs an event with its fields; the same event rarely."""
+"""Logs an event with its fields, and rate-limits repetitions."""
 _NOWHERE: Final = Position(0, 0, b"")
 
 
 class Follower:
-    """Follows the trail behind one socket. Owned by the event loop."""
+    """Indexes the audit trail that is served on one socket. Owned by the event loop."""
 
     def __init__(self, network: Network, address: str, index: EventIndex, clock: Clock, report: Report) -> None:
-        """``report`` logs that a trail does not go on where it ended."""
+        """``report`` logs when an audit trail does not continue where it ended."""
         self._network = network
         self._address = address
         self._index = index
@@ -30,25 +30,22 @@ class Follower:
         self._reading = asyncio.Lock()
         self._position = _NOWHERE
         self._rest = b""
-        """What follows the position and is not a complete block yet."""
+        """The bytes after the position that do not form a complete block yet."""
         self._is_indexed = True
-        """Whether all that was read is in the index; otherwise it could not be written."""
+        """Whether everything read so far is in the index; False after a failed write."""
         self._accounts = AccountChains(2, {})
-        """Keeps accounts apart in a first part of version 1, as the module does later (``ends_after``)."""
+        """Splits a first audit file of version 1 into per-account chains, as the module does later."""
         self.module: ModuleId | None = None
-        """Whose trail it is; None before the module has answered."""
+        """The module that owns the audit trail; None until it has responded."""
         self.until = 0
-        """When the index last had everything that the module had written, in milliseconds since the Unix epoch."""
+        """The Unix time at which the index last had everything that the module had written."""
 
     async def account_end(self, account: str) -> bytes:
-        """Return the module's statement where its trail ends for an account; raises PeerUnavailable, Refusal."""
+        """Return the module's statement of where an account's audit records end; raises PeerUnavailable, Refusal."""
         return (await ask(self._network, self._address, ReadAccountEnd(account), AccountEndStated)).statement
 
     async def follow(self) -> None:
-        """Index everything that the module has written by now.
-
-        Raises PeerUnavailable, Refusal, and sqlite3.Error.
-        """
+        """Index everything that the module has written so far; raises PeerUnavailable, Refusal, sqlite3.Error."""
         async with self._reading:
             now = self._clock.now()
             if self.module is not None and not self._is_indexed:
@@ -58,9 +55,9 @@ class Follower:
             self.until = now
 
     async def _read_piece(self) -> bool:
-        """Read the next piece of the trail; return False at its end."""
+        """Read the next chunk of the audit trail; return False at its end."""
         at = self._position
-        # A block ends with its digest. If another one is in its place, this is another trail.
+        # Reread the last bytes, which end in a block's digest. If they differ, this is a different trail.
         known = (at.digest + self._rest)[-DIGEST:] if at.end else b""
         start = at.end + len(self._rest) - len(known)
         answer = await ask(self._network, self._address, ReadWritten(at.part, start), WrittenContent)
@@ -74,13 +71,13 @@ class Follower:
         elif content := answer.content[len(known) :]:
             self._take(answer, self._rest + content)
         elif at.part < answer.newest:
-            self._position, self._rest = Position(at.part + 1, 0, at.digest), b""  # what is left was torn by a crash
+            self._position, self._rest = Position(at.part + 1, 0, at.digest), b""  # the rest was torn by a crash
         else:
             return False
         return True
 
     def _resume(self, module: ModuleId) -> None:
-        """Go on where the index ends for a module."""
+        """Continue from the position that the index has stored for a module."""
         known = self._index.position(module)
         if known is None:
             self._index.begin(module, _NOWHERE)
@@ -89,7 +86,7 @@ class Follower:
         self._is_indexed = True
 
     def _begin_again(self, answer: WrittenContent) -> None:
-        """Forget the module's events, and begin with the first part that there is."""
+        """Drop the module's indexed events, and start over at its oldest audit file."""
         if self._position.part:
             self._report("events_indexed_again", module=answer.module.hex(), part=self._position.part)
         self._position, self._rest = Position(answer.first, 0, b""), b""
@@ -126,13 +123,13 @@ class Follower:
         self._is_indexed = True
 
     def _apart(self, frame: UseBlock) -> Sequence[bytes]:
-        """Return the uses in a frame, by account."""
+        """Return a block's audit records, grouped by account."""
         block = self._accounts.block(frame)
         self._accounts.wrote(0)
         return block.accounts if isinstance(block, AccountBlock) else ()
 
     def _compare(self, module: ModuleId, listed: AccountEnds) -> None:
-        """Forget what was kept apart here if the module did not do the same: it had other parts of version 1."""
+        """Drop the events split here if the module's chains differ, which means that it had other version 1 files."""
         if self._accounts.ends and self._accounts.ends != listed.ends:
             self._index.begin(module, self._position)
         self._accounts = AccountChains(2, {})

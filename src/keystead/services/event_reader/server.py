@@ -1,4 +1,4 @@
-"""Answers front ends what a module has permitted."""
+"""Serves the front ends' event queries that a module has permitted."""
 
 import asyncio
 import sqlite3
@@ -30,17 +30,16 @@ from keystead.services.event_reader.follower import Follower, Report
 from keystead.transport.unix import LIMIT
 
 INTERVAL: Final = 1.0
-"""Seconds between two looks at a module's trail."""
 CLEANING: Final = 60.0
-"""Seconds between two looks whether the index is too old or too large."""
+"""How often to check whether the index has exceeded its age or size limit."""
 PATIENCE: Final = 2.0
-"""Seconds that an answer waits for a module, and for its newest events."""
+"""How long a query waits for a module and its newest events."""
 ENOUGH: Final = 256 * 1024
-"""Bytes of one module's events after which an answer has no more of them."""
+"""Once a response has this much from one module, no more of that module's events are added."""
 
 
 class EventReader:
-    """Follows the trails of all modules of a host, and answers from the index. Owned by the event loop."""
+    """Follows the audit trails of a host's modules, and serves queries from the index. Owned by the event loop."""
 
     def __init__(
         self,
@@ -52,7 +51,7 @@ class EventReader:
         clock: Clock,
         report: Report,
     ) -> None:
-        """``modules`` returns the addresses at which modules give their trails now, ``state`` the newest domain."""
+        """``modules`` returns the addresses of the current audit trails, and ``state`` the newest domain state."""
         self._network = network
         self._modules = modules
         self._index = index
@@ -63,13 +62,13 @@ class EventReader:
         self._followers: dict[str, Follower] = {}
 
     def samples(self) -> Iterator[Sample]:
-        """Return for how long the index has lacked something."""
+        """Return a metric sample of how far the index lags behind."""
         now = self._clock.now()
         followed = [follower.until for follower in self._followers.values() if follower.until]
         yield EVENTS_BEHIND.sample(max((now - until) / 1000 for until in followed) if followed else 0.0)
 
     async def run(self) -> None:
-        """Follow every module, also those that start later, until cancelled."""
+        """Follow every module, including those that start later, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._clean())
             while True:
@@ -78,7 +77,7 @@ class EventReader:
                 await asyncio.sleep(INTERVAL)
 
     def new_modules(self) -> list[str]:
-        """Return the addresses of modules that nobody has followed yet, and get ready to do so."""
+        """Create a follower for each module that has none yet, and return the addresses of those modules."""
         new = sorted(set(self._modules()) - self._followers.keys())
         self._followers |= {one: Follower(self._network, one, self._index, self._clock, self._report) for one in new}
         return new
@@ -91,7 +90,7 @@ class EventReader:
         del self._followers[address]
 
     async def follow(self, address: str) -> None:
-        """Index what a module has written by now, if it answers and the disk works."""
+        """Index what a module has written so far. Failures of the module or the disk are only logged."""
         try:
             await self._followers[address].follow()
         except (PeerUnavailable, Refusal, sqlite3.Error) as error:
@@ -101,21 +100,21 @@ class EventReader:
 
     async def _clean(self) -> None:
         while True:
-            with suppress(sqlite3.Error, OSError):  # tried again
+            with suppress(sqlite3.Error, OSError):  # retried in the next round
                 while self._retention.is_over(usage := self._index.usage(), self._clock.now()) and usage.oldest:
                     self._index.remove_oldest()
                     await asyncio.sleep(0)
             await asyncio.sleep(CLEANING)
 
     async def answer(self, permit: bytes) -> bytes:
-        """Return the events that a module has permitted to read; raises Refusal if it has not."""
+        """Return the events that a module's permit covers; raises Refusal if the permit is invalid."""
         page = verified(PERMITS, permit, active_members(self._state()), self._clock.now()).page
         token = read_token(page)
-        present = {one.module: one for one in self._followers.values() if one.module is not None}
+        present = {follower.module: follower for follower in self._followers.values() if follower.module is not None}
         modules = sorted(present.keys() | self._index.modules(page.query.account))
-        found = await asyncio.gather(*[self._events(one, present.get(one), page, token) for one in modules])
+        found = await asyncio.gather(*[self._events(module, present.get(module), page, token) for module in modules])
         while len(answer := ANSWERS.encode(tuple(found))) > LIMIT:
-            # Many modules with the longest batches: the customer is told which are missing, and can ask for less.
+            # Many modules returned very large batches. The caller sees which are missing, and can narrow the query.
             found.remove(max(found, key=lambda one: sum(map(len, one.uses))))
         return answer
 
@@ -131,7 +130,7 @@ class EventReader:
                     statement = await self._complete(follower, module, query.account)
         if last is None:
             last = self._index.uses_until(module, query.account, min(token.latest, query.end))
-            if statement:  # what came since is for the next request
+            if statement:  # newer events are left for the next request
                 last = min(last, STATEMENTS.decode(statement).end.uses)
         uses, has_more = self._select(module, query, last, page.limit)
         since, until = self._index.known(module, query.account)
@@ -139,9 +138,9 @@ class EventReader:
         return TrailEvents(module, statement, min(since, self._clock.now()) if last else 0, until, uses, has_more)
 
     async def _complete(self, follower: Follower, module: ModuleId, account: str) -> bytes:
-        """Return where the module says that its trail ends for the account, once the index has everything until there.
+        """Return the module's statement of where the account's records end, once the index has all of them.
 
-        Raises TimeoutError if it has not in time, and as ``Follower.follow`` does.
+        Raises the same errors as ``TrailFollower.catch_up``.
         """
         statement = await follower.account_end(account)
         if self._index.last_use(module, account) != STATEMENTS.decode(statement).end.uses:
@@ -149,9 +148,9 @@ class EventReader:
         return statement
 
     def _select(self, module: ModuleId, query: EventQuery, last: int, limit: int) -> tuple[tuple[bytes, ...], bool]:
-        """Return enough uses for a page, newest first, and whether there are more.
+        """Return enough audit records for a page, newest first, and whether there are more.
 
-        The last ones are from before the start, unless the query has an attribute.
+        Unless the query filters by an attribute, the last records predate the query's start time.
         """
         found: list[bytes] = []
         events = size = 0
@@ -172,6 +171,6 @@ class EventReader:
 
 
 def _matching(module: ModuleId, uses: AccountUses, query: EventQuery, last: int) -> list[bytes]:
-    """Return each use that a query wants, apart, newest first."""
+    """Return each audit record that matches the query, encoded separately, newest first."""
     found = [one for one in matching(module, uses, query) if one.before.uses < last]
     return [ACCOUNT_USES.encode(one) for one in reversed(found)]

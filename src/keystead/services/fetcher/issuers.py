@@ -1,4 +1,4 @@
-"""Asks issuers for their keys (OpenID Connect Discovery 1.0, section 4)."""
+"""Fetches the public keys of issuers (OpenID Connect Discovery 1.0, section 4)."""
 
 import ssl
 from collections.abc import Callable, Collection
@@ -12,29 +12,29 @@ from keystead.errors import PeerUnavailable
 from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
 
 TIMEOUT: Final = 2.0
-"""Seconds to connect, and again to answer."""
+"""Applies separately to connecting and to receiving the response."""
 _LONGEST: Final = 256 * 1024
-"""Limit in bytes for a response with its headers: a hundred keys with their certificates."""
+"""Includes the headers. Enough for a hundred keys with their certificates."""
 _DESCRIPTION: Final = "/.well-known/openid-configuration"
 
 
 class _Description(msgspec.Struct, frozen=True):
-    """What an issuer says of itself, as far as it matters here."""
+    """The fields of an issuer's discovery document that the fetcher uses."""
 
     issuer: str
     jwks_uri: str
 
 
 class Issuers:
-    """The issuers on the listed hosts. Its calls block."""
+    """A blocking client for the issuers on the allowed hosts."""
 
     def __init__(self, hosts: Collection[str], tls: ssl.SSLContext, monotonic: Callable[[], float]) -> None:
-        """``hosts`` has names, with a port if it is not 443."""
+        """``hosts`` lists the allowed host names, each with its port unless that is 443."""
         self._hosts = frozenset(map(str.lower, hosts))
         self._http = HttpClient(TIMEOUT, _LONGEST, tls, deadline_clock=monotonic)
 
     def key_set(self, issuer: str) -> bytes:
-        """Return the document with an issuer's keys, unread; raises PeerUnavailable."""
+        """Return an issuer's unparsed JSON Web Key Set; raises PeerUnavailable."""
         content = self._get(issuer.removesuffix("/") + _DESCRIPTION)
         try:
             description = msgspec.json.decode(content, type=_Description)
@@ -45,7 +45,7 @@ class Issuers:
         return self._get(description.jwks_uri)
 
     def _get(self, url: str) -> bytes:
-        """Return the content at a URL. Redirects are not followed: they could lead anywhere."""
+        """Return the content at a URL. Redirects are not followed, because they could lead to any host."""
         try:
             parts = urlsplit(url)
             host = parts.netloc.lower()

@@ -1,4 +1,4 @@
-"""Answers the authentication service."""
+"""Serves the authentication service's requests for key sets."""
 
 import asyncio
 from collections.abc import Callable
@@ -9,28 +9,28 @@ from keystead.core.protocols.key_sets import ANSWERS, REQUESTS, KeySet
 from keystead.errors import PeerUnavailable
 
 _LASTING: Final = 120.0
-"""Seconds after which a failure is forgotten. Whoever still needs the keys has asked again by then."""
+"""A failure is reported for this long. If the keys are still needed, they have been requested again by then."""
 
 
 class Fetching:
-    """Fetches keys, and knows what does not work. Owned by one event loop."""
+    """Fetches key sets on request, and tracks recent failures. Owned by one event loop."""
 
     def __init__(self, key_set: Callable[[str], bytes], report: Callable[[str], object], clock: Clock) -> None:
-        """``key_set`` returns the keys of an issuer, or raises PeerUnavailable; it is called on a thread."""
+        """``fetch_key_set`` returns an issuer's keys or raises PeerUnavailable; it runs in a worker thread."""
         self._key_set = key_set
         self._report = report
         self._clock = clock
         self._failures: dict[str, tuple[float, str]] = {}
-        """When and why keys could not be fetched, by issuer."""
+        """The time and reason of the last failure, by issuer."""
 
     @property
     def problem(self) -> str:
-        """Why keys cannot be fetched at present; empty if all can."""
+        """The reasons for recent failures to fetch keys; empty if there are none."""
         recent = self._clock.monotonic() - _LASTING
         return "; ".join([reason for failed, reason in self._failures.values() if failed > recent])
 
     async def answer(self, request: bytes) -> bytes:
-        """Return the answer to a request; raises FormatError."""
+        """Return the encoded response to a request; raises FormatError."""
         issuer = REQUESTS.decode(request).issuer
         try:
             found = KeySet(await asyncio.to_thread(self._key_set, issuer))

@@ -1,4 +1,4 @@
-"""Leads each request through its stages: received, authenticated, admitted, located, executed, rendered."""
+"""Takes each request through its stages: received, authenticated, admitted, located, executed, rendered."""
 
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
@@ -26,11 +26,11 @@ from keystead.transport.http.messages import Client, HttpRequest, HttpResponse
 from keystead.transport.replies import in_task, start
 
 Reporter: TypeAlias = Callable[[str, str], None]
-"""Logs the id of a failed request and the name of the error. No value of the request reaches a log."""
+"""Logs the ID of a failed request and the name of the error. No value from the request reaches a log."""
 
 
 class Application:
-    """Answers HTTP requests. Owned by one event loop."""
+    """Handles the HTTP requests of the AWS KMS API. Owned by one event loop."""
 
     def __init__(
         self,
@@ -43,9 +43,10 @@ class Application:
         meter: RequestMeter | None = None,
         permitted: Mapping[tuple[Region, str], PermittedStage] = MappingProxyType({}),
     ) -> None:
-        """Serve the regions in ``executions``; ``report`` is called for internal errors, ``meter`` counts requests.
+        """Serve the regions in ``executors``; ``report`` logs internal errors, and ``meter`` counts requests.
 
-        ``permitted`` has what completes the operations that modules only permit, by region and name.
+        Modules only authorize some operations. ``permitted_stages`` has the stages that complete them, by region and
+        operation name.
         """
         self._authentication = authentication
         self._admission = admission
@@ -58,7 +59,7 @@ class Application:
         self._permitted = permitted
 
     def __call__(self, request: HttpRequest, client: Client) -> None:
-        """Answer one request, now or later. Never raises."""
+        """Respond to one request, immediately or later. Never raises."""
         if request.names.target is None:
             self._serve_without_target(request, client)
         else:
@@ -80,7 +81,7 @@ class Application:
             self._meter.count(UNKNOWN, error, began)
 
     async def _serve(self, request: HttpRequest, client: Client) -> None:
-        """Lead an AWS KMS request through all stages. It needs no task while it awaits only ``Reply``."""
+        """Take an AWS KMS request through all stages. It needs no task as long as it awaits only ``PendingReply``."""
         began, operation, request_id = self._meter.now(), UNKNOWN, b""
         try:
             got = received(request)
@@ -96,12 +97,12 @@ class Application:
                 executed = await self._completed(signed, admitted, executed)
             client.answer(rendered(executed, request_id))
             failure = executed.outcome.code
-        except Exception as error:  # noqa: BLE001 - the client gets an answer, and other requests go on
+        except Exception as error:  # noqa: BLE001 - the client gets a response, and other requests continue
             failure = self._fail(client, error, request_id or self._request_ids.make())
         self._meter.count(operation, failure, began)
 
     async def _completed(self, signed: AuthenticationRequest, admitted: Admitted, executed: Executed) -> Executed:
-        """Return the outcome after the stages that follow the call to a module."""
+        """Run the stages that follow the module's execution, and return the final outcome."""
         if executed.outcome.replication_message:
             executed = await self._other_region.complete(signed, admitted, executed)
         if admitted.operation.is_permit:
@@ -116,9 +117,9 @@ class Application:
         request_id: bytes,
         render: Callable[[Exception, bytes], HttpResponse] = rendered_error,
     ) -> str:
-        """Answer with an error, and return its code.
+        """Respond with an error, and return its code.
 
-        A front end that cannot serve ends the connection, so that a load balancer can lead the next attempt elsewhere.
+        An unhealthy front end also closes the connection, so that a load balancer can route the retry elsewhere.
         """
         shown = public_error(error)
         if shown is INTERNAL:

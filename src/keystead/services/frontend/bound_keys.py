@@ -1,7 +1,7 @@
 """Reports the state of KMS keys in custom key stores to the key store service.
 
-That service requests them a page at a time (``spec/key-store-requests.md``, section 4). This process reads their
-records, and a security module returns their states. It keeps no state of its own: the next round repeats what was
+That service requests the keys one page at a time (``spec/key-store-requests.md``, section 4). This process reads their
+records, and a security module returns their states. It stores nothing itself: the next round repeats any work that was
 interrupted.
 """
 
@@ -17,18 +17,17 @@ from keystead.identifiers import KeyId
 from keystead.key_requests.ports import KeyStoreService
 
 INTERVAL: Final = 1.0
-"""Seconds between two pages."""
 
 
 class ModuleCalls(Protocol):
     """The modules of one region."""
 
     async def control(self, request: Request) -> Answer:
-        """Return the answer of one of them; raises what it refuses with, PeerUnavailable."""
+        """Return one module's response to a control call; raises its Refusal, or PeerUnavailable."""
 
 
 class BoundKeys:
-    """Reports the keys of one region."""
+    """Reports the states of one region's keys that are bound to custom key stores."""
 
     def __init__(
         self, reader: HeadReader, modules: ModuleCalls, key_stores: KeyStoreService, report: Callable[[str], None]
@@ -54,9 +53,9 @@ class BoundKeys:
                     self._report(trouble)
 
     async def report_page(self, bindings: tuple[KeyBinding, ...]) -> tuple[KeyBinding, ...]:
-        """Report these keys, and return those to report next.
+        """Report these keys, and return the keys to report next.
 
-        Raises RepositoryUnavailable, PeerUnavailable, FormatError, and what a module refuses with.
+        Raises RepositoryUnavailable, PeerUnavailable, FormatError, or a module's Refusal.
         """
         question = ReportBoundKeys(tuple([(binding, await self._head(binding)) for binding in bindings]))
         request = expected(BoundKeysReport, await self._modules.control(question)).request

@@ -1,7 +1,7 @@
-"""GetCallerIdentity of AWS STS, which many clients call first (``spec/aws-query.md``).
+"""Serves STS GetCallerIdentity, which many clients call first (``spec/aws-query.md``).
 
-The proof of the request has the answer, and none of it is secret. So no module is involved. The other operations of AWS
-STS are not here: their answers have secrets, which a captured front end would read.
+The request's proof already contains the result, and none of it is secret, so no module is involved. The other STS
+operations are not served here, because their responses contain secrets that a compromised front end could read.
 """
 
 from typing import Final
@@ -24,17 +24,19 @@ _PARAMETERS: Final = [f"Action={_NAME}".encode(), f"Version={decoding.VERSIONS[d
 def check_operation(body: bytes) -> None:
     """Raise ServiceError UnknownOperationException unless the body requests GetCallerIdentity."""
     if sorted(body.split(b"&", len(_PARAMETERS))) != _PARAMETERS:
-        raise ServiceError("UnknownOperationException", "Of AWS STS there is only GetCallerIdentity here.")
+        raise ServiceError(
+            "UnknownOperationException", "GetCallerIdentity is the only AWS STS operation at this endpoint."
+        )
 
 
 def is_query(request: HttpRequest) -> bool:
-    """Whether the request uses the AWS query protocol, as those to AWS STS do."""
+    """Return whether the request uses the AWS query protocol, as STS requests do."""
     content_type = request.header(request.names.content_type).partition(b";")[0].strip().lower()
     return content_type == decoding.CONTENT_TYPE.encode() and request.method == b"POST" and request.path == PATH
 
 
 def authentication_request(request: HttpRequest) -> AuthenticationRequest:
-    """Return what the authentication service verifies; raises ServiceError unless it is GetCallerIdentity."""
+    """Return the request for the authentication service; raises ServiceError unless the action is GetCallerIdentity."""
     body = request.body
     check_operation(body)
     return AuthenticationRequest(
@@ -43,7 +45,7 @@ def authentication_request(request: HttpRequest) -> AuthenticationRequest:
 
 
 def identity_response(authenticated: AuthenticatedRequest) -> HttpResponse:
-    """Return the response to an authentic request; raises FormatError if the proof is malformed."""
+    """Return the response to an authenticated request; raises FormatError if the proof is malformed."""
     claims, request_id = read_claims(authenticated.proof), _text(authenticated.request_id)
     user_id = claims.context.get("aws:userid", claims.account)  # a root user has the account id
     content = caller_identity(claims.principal, user_id, claims.account)

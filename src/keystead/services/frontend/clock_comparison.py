@@ -1,6 +1,6 @@
-"""Compares this host's clock with those of other hosts, over links, and with that of the database.
+"""Compares this host's clock with those of the other hosts, over links, and with the database's.
 
-Hosts tell each other on that occasion whether they can serve requests, and when their certificates expire.
+In the same exchange, hosts report whether they can serve requests and when their certificates expire.
 """
 
 import asyncio
@@ -17,11 +17,10 @@ from keystead.errors import FormatError, PeerUnavailable, RepositoryError
 from keystead.transport.monitoring import read_report
 
 INTERVAL: Final = 2.0
-"""Seconds between two comparisons."""
 
 
 class ClockComparison:
-    """What other clocks say. Owned by one event loop."""
+    """Tracks the offsets of other clocks from this host's. Owned by one event loop."""
 
     def __init__(self, network: Network, clock: Clock, database_time: Callable[[], Awaitable[int]] | None) -> None:
         """``database_time`` returns milliseconds since the epoch; None if the database has no clock of its own."""
@@ -35,26 +34,27 @@ class ClockComparison:
         self._presence = _Presence()
 
     def use(self, hosts: Mapping[str, str], own_link: str) -> None:
-        """Compare with these hosts from now on, whose addresses are by name.
+        """Replace the hosts to compare with; ``hosts`` maps their names to addresses.
 
-        At ``own_link``, the link of this host learns whether this front end can serve requests; empty if it has none.
+        ``own_link`` is the address where this front end reports its readiness to this host's link; empty if there is no
+        link.
         """
         self._addresses, self._own_link = hosts, own_link
 
     def is_right(self) -> bool:
-        """Return whether this host's clock is right, or should serve in spite of it (``core.clocks``)."""
+        """Return whether this host's clock is correct, or the host should serve anyway (see ``core.clocks``)."""
         return not should_leave([self._hosts.get(name) for name in self._addresses], self._database)
 
     def outliers(self) -> frozenset[str]:
-        """Return the hosts whose services would refuse what this host has checked, by their names."""
+        """Return the names of the hosts whose clocks would make their services reject what this host has verified."""
         return outliers(self._hosts)
 
     def hosts(self) -> Mapping[str, HostAnswer | None]:
-        """Return what each other host answered last, by name; None if it did not."""
+        """Return each other host's latest report, by name; None for a host that did not respond."""
         return self._hosts
 
     def samples(self) -> Iterator[metrics.Sample]:
-        """Return by how much other clocks are ahead, at least, and what else other hosts have told."""
+        """Return metric samples of the other clocks' minimum offsets, and of each host's readiness and certificate."""
         for name, host in self._hosts.items():
             if host is not None:
                 yield metrics.HOST_CLOCK_OFFSET.sample(host.offset.nearest / 1000, name)
@@ -72,7 +72,7 @@ class ClockComparison:
             self._hosts, self._database = await asyncio.gather(self._ask_hosts(), self._ask_database())
             await self._tell_own_link(is_ready=await is_ready())
             if certificate_expires is not None and self._presence.channel is not None:
-                with suppress(FormatError):  # OpenSSL serves with more certificates than can be read here
+                with suppress(FormatError):  # OpenSSL accepts some certificates that we cannot parse
                     told = Report("", (metrics.CERTIFICATE_EXPIRES.sample(certificate_expires()),))
                     self._presence.channel.send(REPORTS.encode(told))
             await asyncio.sleep(INTERVAL)
@@ -86,7 +86,7 @@ class ClockComparison:
         asked, began = self._clock.now(), self._clock.monotonic()
         try:
             report = await read_report(self._network, address)
-        except PeerUnavailable:  # version 0.2.0 does not tell the time either
+        except PeerUnavailable:  # version 0.2.0 does not report its time either
             return None
         time = report.time(metrics.HOST_TIME)
         if time is None:
@@ -107,7 +107,7 @@ class ClockComparison:
         return offset(asked, ceil((self._clock.monotonic() - began) * 1000), answer)
 
     async def _tell_own_link(self, *, is_ready: bool) -> None:
-        """Keep a connection to this host's link for as long as this front end can serve requests."""
+        """Keep a connection to this host's link open for as long as this front end can serve requests."""
         if not is_ready:
             self._presence.end()
         elif self._own_link and self._presence.channel is None:
@@ -116,20 +116,20 @@ class ClockComparison:
 
 
 class _Presence(ChannelHandler):
-    """The connection to this host's link. Its being open says that this front end can serve requests."""
+    """A connection to this host's link. While it is open, the link counts this front end as ready."""
 
     def __init__(self) -> None:
         self.channel: Channel | None = None
 
     def opened(self, channel: Channel) -> None:
-        """Remember the connection."""
+        """Store the channel."""
         self.channel = channel
 
     def received(self, message: Buffer) -> None:
-        """Ignore it: the link sends nothing."""
+        """Ignore the message; the link sends none."""
 
     def closed(self) -> None:
-        """Forget the connection; the next round opens another one."""
+        """Drop the channel; the next round reconnects."""
         self.channel = None
 
     def end(self) -> None:

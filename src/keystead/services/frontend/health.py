@@ -1,4 +1,4 @@
-"""Finds out which parts of the service work, for health checks."""
+"""Checks which of the front end's dependencies work, for health checks."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -18,13 +18,13 @@ _NO_KEY: Final = KeyId("")
 
 
 class Health(msgspec.Struct, frozen=True):
-    """Which parts of the service work. Nothing here is secret."""
+    """Which of the front end's dependencies work. Nothing here is secret."""
 
     modules: bool
     authentication: bool
     repository: bool
     clock: bool = True
-    """Whether the host's clock is right, as far as other hosts and the database can tell."""
+    """Whether the host's clock is correct, judging by the other hosts and the database."""
     primary: bool = True
     """False while keys are read from a standby of the database: they can be used, but not changed."""
 
@@ -35,7 +35,7 @@ class Health(msgspec.Struct, frozen=True):
 
     @property
     def problem(self) -> str:
-        """What does not work; empty if requests can be served."""
+        """A message that lists the failing dependencies; empty if requests can be served."""
         failing = [name for name, works in structs.asdict(self).items() if not works and name != "primary"]
         return f"not working: {', '.join(failing)}" if failing else ""
 
@@ -52,9 +52,11 @@ class HealthCheck:
         is_clock_right: Callable[[], bool] = lambda: True,
         standbys: Sequence[Standbys] = (),
     ) -> None:
-        """``modules`` and ``readers`` have one entry for each region; the former return whether a module answers.
+        """``modules`` and ``readers`` have one entry per region.
 
-        ``vouches`` returns whether requests can be authenticated in all regions.
+        Each of ``modules`` returns whether a module responds.
+
+        ``can_authenticate`` returns whether requests can be authenticated in all regions.
         """
         self._modules = modules
         self._vouches = vouches
@@ -69,7 +71,7 @@ class HealthCheck:
         """Whether the last check found that keys cannot be used, or cannot be changed."""
 
     async def health(self) -> Health:
-        """Return what works in all regions, at most ``MAX_AGE`` ago."""
+        """Return the health across all regions, from a result at most ``RESULT_CACHE_SECONDS`` old."""
         async with self._lock:
             if self._clock.monotonic() >= self._expires:
                 self._health = await self._check()

@@ -1,4 +1,4 @@
-"""The ports to the authentication service, and to what completes a request that a module has permitted."""
+"""Interfaces to the authentication service, and to the stages that complete requests that a module has permitted."""
 
 from collections.abc import Awaitable
 from typing import Protocol
@@ -12,14 +12,14 @@ class Authentication(Protocol):
     """The authentication service."""
 
     def authenticate(self, request: AuthenticationRequest) -> Awaitable[AuthenticatedRequest]:
-        """Return whose request it is, with a proof for the modules.
+        """Return the caller's identity, with a proof for the modules.
 
         Raises the ServiceError for the client, or PeerUnavailable.
         """
 
 
 class PermittedStage(Protocol):
-    """Gets the answer to an operation that modules only permit."""
+    """Produces the response to an operation that modules only authorize and do not execute."""
 
     async def complete(self, admitted: Admitted, executed: Executed) -> Executed:
-        """Return the outcome with the answer for the client, or as it is if the module has refused."""
+        """Return the outcome with the client's response, or unchanged if the module rejected the request."""

@@ -1,8 +1,9 @@
 """Carries replication messages between regions until related keys agree (``spec/multi-region.md``, section 5).
 
-Each change of a multi-Region key triggers its replication in all regions. Interrupted replications, and changes by
-other processes, are found by polling the repositories for unsettled keys. This process decides nothing: modules write
-the messages and compute the changes, and a repository accepts a change only if the key is still as it was read.
+Each change to a multi-Region key triggers its replication in all regions. Polling the repositories for keys with
+pending replication picks up interrupted replications and changes by other processes. This process decides nothing:
+modules write the messages and compute the changes, and a repository accepts a change only if the key has not changed
+since it was read.
 """
 
 import asyncio
@@ -12,6 +13,7 @@ from typing import Final, Protocol, TypeVar
 
 import msgspec
 
+from keystead.core.backoff import Backoff
 from keystead.core.keys.record import Change
 from keystead.core.keys.repository import HeadReader, KeyWriter
 from keystead.core.protocols.module_session import messages
@@ -21,28 +23,28 @@ from keystead.identifiers import MULTI_REGION, KeyId, Region
 T = TypeVar("T")
 
 INTERVAL: Final = 60.0
-"""Seconds between two polls for unsettled keys."""
+"""How often to look for keys with pending replication."""
 RETRY_INTERVAL: Final = 1.0
-"""Seconds until a failed replication is retried, such as one to a region that is down."""
+"""Delay before retrying a failed replication, for example to a region that is down."""
 REPLICA_WAIT: Final = 1.0
-"""Seconds that the creation of a replica waits at most for the primary key to list it."""
+"""How long the creation of a replica waits for the primary key to list it."""
 PAGE: Final = 256
 MAX_ROUNDS: Final = 16
-"""Limit for the messages of one exchange, and for the rounds of one key: a compromised module could go on for ever."""
+"""Limits the messages in one exchange and the rounds for one key, because a compromised module could loop forever."""
 
 
 class RegionModules(Protocol):
     """The modules of one region."""
 
     async def control(self, request: messages.Request) -> messages.Answer:
-        """Return the answer of one of them; raises its Refusal, or PeerUnavailable."""
+        """Return one module's response to a control call; raises its Refusal, or PeerUnavailable."""
 
     def announce(self, heads: Sequence[bytes]) -> None:
-        """Send them the written metadata records."""
+        """Send newly written metadata records to all modules."""
 
 
 class RegionAccess(msgspec.Struct, frozen=True):
-    """What replication needs of one region."""
+    """The repository and modules of one region, as replication uses them."""
 
     reader: HeadReader
     writer: KeyWriter
@@ -52,7 +54,7 @@ class RegionAccess(msgspec.Struct, frozen=True):
 
 
 class Replicator:
-    """Replicates multi-Region keys. Every field is owned by the event loop that ``run`` runs on."""
+    """Replicates multi-Region keys. Owned by the event loop that runs ``run``."""
 
     def __init__(self, regions: Mapping[Region, RegionAccess], report: Callable[[str], None]) -> None:
         """``report`` logs failures, once for each cause."""
@@ -70,9 +72,10 @@ class Replicator:
                 self._mark_due(key.key_id)
 
     async def schedule_and_wait(self, change: Change) -> None:
-        """Do as ``schedule`` does, and wait for the first attempt to replicate a new replica, at most REPLICA_WAIT.
+        """Schedule like ``schedule``, and wait briefly for the first attempt to replicate any new replica.
 
-        So a client that creates a replica and then describes the primary key sees it, if the regions reach each other.
+        A client that creates a replica and then describes the primary key therefore sees the replica, provided that the
+        regions can reach each other within REPLICA_WAIT_TIMEOUT_SECONDS.
         """
         self.schedule(change)
         for key in change.keys:
@@ -102,27 +105,28 @@ class Replicator:
         return not failed
 
     async def find_unsettled(self) -> bool:
-        """Mark unsettled keys as due; return False if a region could not be polled."""
+        """Mark keys with pending replication as due; return False if a region could not be polled."""
         return None not in [await self._attempt(self._find_in_region(access)) for access in self._regions.values()]
 
     async def _find_in_region(self, access: RegionAccess) -> bool:
-        """Mark the unsettled keys of a region as due for which a module has news."""
+        """Mark a region's pending keys as due if a module finds that they have something to replicate."""
         after = KeyId("")
         while page := await access.reader.page_of_pending_replication(after, PAGE):
             after = page[-1][0]
             answer = await access.modules.control(messages.FindPendingReplication(tuple([head for _, head in page])))
             if not isinstance(answer, messages.PendingReplicationFound) or len(answer.found) != len(page):
-                raise FormatError("the module answered something else than it was asked")
+                raise FormatError("unexpected response from the module to FindPendingReplication")
             for (key_id, _), found in zip(page, answer.found, strict=True):
                 if found:
                     self._mark_due(key_id)
         return True
 
     async def _poll(self) -> None:
-        wait = RETRY_INTERVAL  # first the modules have to be connected
-        while True:
-            await asyncio.sleep(wait)
-            wait = INTERVAL if await self.find_unsettled() else min(2 * wait, INTERVAL)
+        backoff = Backoff(RETRY_INTERVAL, INTERVAL)
+        while True:  # the first delay also gives the modules time to connect
+            await asyncio.sleep(backoff.next_delay())
+            if await self.find_unsettled():
+                backoff = Backoff(INTERVAL, INTERVAL)
 
     def _report_once(self, error: KeysteadError) -> None:
         cause = f"{type(error).__name__}: {error}"
@@ -135,7 +139,7 @@ class Replicator:
         self._has_due.set()
 
     async def _replicate(self, key_id: KeyId) -> bool:
-        """Replicate a key until nothing changes any more; return False if a step failed."""
+        """Replicate a key until nothing changes; return False if a step failed."""
         awaited = self._awaited.pop(key_id, None)
         try:
             for _ in range(MAX_ROUNDS):
@@ -172,7 +176,7 @@ class Replicator:
             return None
 
     async def _write_messages(self, region: Region, key_id: KeyId) -> messages.ReplicationWritten:
-        """Return the messages of a region's key, or the change that its module made instead, which is written then."""
+        """Return the replication messages for a region's key. If the module returns a change instead, store it."""
         access = self._regions[region]
         record = await access.reader.record(key_id)
         if record is None:
@@ -204,7 +208,7 @@ class Replicator:
             if not answer.reply:
                 return changed
             replication_message, sender, recipient = answer.reply, recipient, sender
-        raise FormatError("the modules of two regions do not stop exchanging replication messages")
+        raise FormatError("the modules of two regions exchanged too many replication messages")
 
 
 async def _write(access: RegionAccess, change: Change) -> None:

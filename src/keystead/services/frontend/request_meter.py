@@ -1,7 +1,7 @@
-"""Counts the requests of a front end.
+"""Records the request metrics of a front end.
 
-Every request pays for it, so a successful one changes two numbers. What follows from them is computed when somebody
-reads the metrics.
+This runs for every request, so a successful one updates only two numbers. Derived values are computed when the metrics
+are read.
 """
 
 from bisect import bisect_left
@@ -17,7 +17,7 @@ from keystead.core.protocols.aws_json.rendering import COMMON_ERRORS, INTERNAL_E
 from keystead.core.protocols.aws_json.shapes import ERRORS
 
 UNKNOWN: Final = "unknown"
-"""Operation of requests that name none, and error of those whose error no model declares."""
+"""The label for requests that name no operation, and for errors that no service model declares."""
 IDENTITY: Final = "GetCallerIdentity"
 THROTTLING: Final = "ThrottlingException"
 
@@ -26,13 +26,13 @@ class RequestMeter:
     """Counts requests by operation, duration and error. Owned by one event loop."""
 
     def __init__(self, now: Callable[[], float] = monotonic) -> None:
-        """``now`` returns seconds on a clock that never goes back."""
+        """``now`` returns a monotonic time in seconds."""
         self.now = now
         self._durations = {name: Durations() for name in (*OPERATIONS, IDENTITY, UNKNOWN)}
         self._errors: Counter[tuple[str, str]] = Counter()
 
     def count(self, operation: str, error: str, began: float) -> None:
-        """Count a request that was answered just now; ``error`` is empty if it succeeded."""
+        """Record a request that has just been answered; ``error`` is empty if it succeeded."""
         took = self.now() - began
         durations = self._durations[operation]
         durations.counts[bisect_left(BOUNDS, took)] += 1  # not Durations.add: the call would cost a third more
@@ -41,7 +41,7 @@ class RequestMeter:
             self._errors[operation, error if error in ERRORS or error in COMMON_ERRORS else UNKNOWN] += 1
 
     def samples(self) -> Iterator[Sample]:
-        """Return the samples of requests."""
+        """Return the metric samples about requests."""
         outcomes: Counter[tuple[str, str]] = Counter()
         errors: Counter[str] = Counter()
         for (operation, error), count in self._errors.items():

@@ -1,11 +1,12 @@
-"""Traces requests with OpenTelemetry: a span for each request, with one for each stage that waits for something.
+"""Traces requests with OpenTelemetry: one span per request, with a child span for each stage that waits.
 
-Only a front end that sends traces loads this. Spans have the operation, the id of the request and kinds of errors, but
-no key, no account and nothing from the contents of a request.
+Only a front end that exports traces loads this file. Spans contain the operation, the request ID and error types, but
+no key, no account, and nothing from the request's contents.
 """
 
 from collections.abc import Callable, Mapping
 from functools import partial
+from http import HTTPStatus
 from types import MappingProxyType
 from typing import Any, Final, TypeAlias
 
@@ -18,7 +19,7 @@ from keystead.services.frontend.application import Application
 from keystead.transport.http.messages import Client, HttpRequest, HttpResponse
 
 Wrap: TypeAlias = Callable[[Any], Any]
-"""Returns a part of the application, or something that behaves like it."""
+"""Takes a dependency of the application, and returns it or a proxy for it."""
 
 STAGES: Final[Mapping[str, str]] = MappingProxyType(
     {
@@ -29,23 +30,23 @@ STAGES: Final[Mapping[str, str]] = MappingProxyType(
         "apply": "write changes",
     }
 )
-"""Names of the spans, by the methods that they measure."""
+"""Span names, by the name of the method that each span measures."""
 _NAMES: Final = {operation.target.encode(): operation.name for operation in OPERATIONS.values()}
 _PROPAGATOR: Final = TraceContextTextMapPropagator()
 _REQUEST_ID: Final = b"x-amzn-RequestId: "
 
 
 class TracedApplication:
-    """Serves HTTP requests like an application, and traces those that the sampler chooses."""
+    """Wraps the KMS application, and traces the requests that the sampler selects."""
 
     def __init__(self, make: Callable[[Wrap], Application], tracer: Tracer) -> None:
-        """``make`` returns the application with wrapped parts; a request that is traced gets one of its own."""
+        """``create_application`` builds the application with wrapped dependencies, once for each traced request."""
         self._make = make
         self._plain = make(lambda part: part)
         self._tracer = tracer
 
     def __call__(self, request: HttpRequest, client: Client) -> None:
-        """Answer one request, now or later. Never raises."""
+        """Respond to one request, immediately or later. Never raises."""
         target = request.names.target
         name = None if target is None else _NAMES.get(request.values[target])
         if name is None:
@@ -61,7 +62,7 @@ class TracedApplication:
 
 
 def _parent(request: HttpRequest) -> Context:
-    """Return the context in the headers of W3C Trace Context; empty if there are none."""
+    """Return the context in the W3C Trace Context headers; empty if there are none."""
     names = request.names.text.split(b";")
     headers = {
         name.decode(): value.decode("latin-1")
@@ -72,9 +73,9 @@ def _parent(request: HttpRequest) -> Context:
 
 
 class _TracedPart:
-    """A part of the application whose stages are spans of one request."""
+    """A proxy for a dependency that records calls to the methods in SPAN_NAMES as spans of one request."""
 
-    def __init__(self, part: Any, tracer: Tracer, context: Context) -> None:  # noqa: ANN401 - any part
+    def __init__(self, part: Any, tracer: Tracer, context: Context) -> None:  # noqa: ANN401 - any type
         self._part = part
         self._tracer = tracer
         self._context = context
@@ -107,6 +108,6 @@ class _TracedClient(Client):
         status = int(answer.head.split(maxsplit=2)[1])
         self._span.set_attribute("http.response.status_code", status)
         self._span.set_attribute("aws.request_id", answer.head.partition(_REQUEST_ID)[2].partition(b"\r")[0].decode())
-        if status >= 500:  # noqa: PLR2004 - of HTTP
+        if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
             self._span.set_status(StatusCode.ERROR)
         self._span.end()

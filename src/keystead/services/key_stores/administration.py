@@ -1,4 +1,4 @@
-"""Handles the operations on the key stores of a region by ``core.key_stores.administration``."""
+"""Performs the management operations on a region's custom key stores (rules: ``core.key_stores.administration``)."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
@@ -19,13 +19,12 @@ from keystead.services.key_stores.ports import Backings, backing_of
 from keystead.services.key_stores.register import Register
 
 _ID: Final = 17
-"""Number of hexadecimal digits in a key store id."""
 _DESCRIBE: Final = "DescribeCustomKeyStores"
 _Operation: TypeAlias = Callable[[KeyStoreRequest, Any], Awaitable[Shape]]
 
 
 class Administration:
-    """Performs the operations. Connecting continues in the background until ``close``. Event loop only."""
+    """Performs management operations. Connection attempts run in the background until ``close``. Event loop only."""
 
     def __init__(self, register: Register, backings: Backings, trust_anchors: TrustAnchors, clock: Clock) -> None:
         """``trust_anchors`` has the trust anchor of each configured cluster."""
@@ -117,7 +116,7 @@ class Administration:
         return shapes.DisconnectCustomKeyStoreResponse()
 
     async def _leave(self, store: KeyStore) -> None:
-        with suppress(KeyStoreError):  # disconnect even if the backing does not respond
+        with suppress(KeyStoreError):  # disconnect even if the backend does not respond
             await backing_of(self._backings, store).leave(store)
 
     async def _tried(self, store: KeyStore, signed: KeyStoreRequest) -> None:
@@ -129,7 +128,7 @@ class Administration:
                 raise failure.managing() from None
 
     async def _reach(self, store: KeyStore, signed: KeyStoreRequest) -> None:
-        """Connect, unless the customer has disconnected or deleted the key store meanwhile."""
+        """Connect, and record the result unless the customer has disconnected or deleted the key store meanwhile."""
         event, error = KeyStoreEvent.REACHED, None
         try:
             await backing_of(self._backings, store).reach(store, signed)

@@ -31,7 +31,7 @@ _REFUSED_LOGINS: Final = {
     exceptions.PinLocked: Failure.LOCKED_OUT,
     exceptions.UserPinNotInitialized: Failure.NO_USER,
 }
-"""HSMs lock a user out after a few of these, so there is no retry until the customer connects the key store again."""
+"""HSMs lock a user out after a few of these, so there is no retry until the customer reconnects the key store."""
 _FAILURES: Final = {
     **_REFUSED_LOGINS,
     exceptions.NoSuchKey: Failure.NO_HSM_KEY,
@@ -40,13 +40,12 @@ _FAILURES: Final = {
 _WRONG_CIPHERTEXT: Final = (exceptions.EncryptedDataInvalid, exceptions.EncryptedDataLenRange)
 
 TIMEOUT: Final = 3.0
-"""Seconds before an operation on an HSM fails."""
 _KEY_BITS: Final = 256
 _VECTOR: Final = VECTOR_SIZES[0]
 
 
 class Cluster(NamedTuple):
-    """Configuration of a cluster."""
+    """The configuration of an HSM cluster."""
 
     library: str
     """Path of the PKCS #11 library."""
@@ -59,17 +58,20 @@ class Cluster(NamedTuple):
 
 
 class Clusters(KeyStoreBacking):
-    """All configured clusters. Only a library's own thread touches its sessions and refused logins."""
+    """The backend for all configured HSM clusters.
+
+    Only a library's own thread touches its sessions and failed logins.
+    """
 
     def __init__(self, clusters: Mapping[str, Cluster]) -> None:
-        """``clusters`` is by cluster id."""
+        """``clusters`` maps cluster IDs to their configurations."""
         self._clusters = clusters
         libraries = {cluster.library for cluster in clusters.values()}
         self._threads = {library: ThreadPoolExecutor(1, "pkcs11") for library in libraries}
         self._sessions: dict[str, Session] = {}
         """Logged-in sessions, by cluster id."""
         self._refused: dict[str, Failure] = {}
-        """Why a cluster refused the password, by cluster id."""
+        """The reason why each cluster rejected its password, by cluster ID."""
 
     async def reach(self, store: KeyStore, _request: KeyStoreRequest) -> None:
         """Log in again, with the current password of the key store."""
@@ -130,7 +132,7 @@ class Clusters(KeyStoreBacking):
         return await self._run(store, lambda session: self._decrypted(session, store, request, parts))
 
     async def destroy(self, store: KeyStore, key: str) -> None:
-        """Destroy the key with this label and id, which ``place`` sets both."""
+        """Destroy the key that has this name as both label and ID, as ``provision_key`` sets them."""
 
         def destroy(session: Session) -> None:
             with suppress(exceptions.NoSuchKey):
@@ -145,8 +147,8 @@ class Clusters(KeyStoreBacking):
     def _encrypted(self, session: Session, store: KeyStore, request: KeyStoreRequest, content: bytes) -> OuterLayer:
         """Encrypt the content; raises KeyStoreError if the HSM returns an unusable or unsafe result.
 
-        An HSM that generates the initialization vector writes it into our buffer. AWS CloudHSM does, and requires zeros
-        there before.
+        An HSM that generates the initialization vector writes it into our buffer. AWS CloudHSM does this, and requires
+        the buffer to contain zeros.
         """
         makes_vectors = self._clusters[store.cluster].makes_vectors
         vector = bytearray(_VECTOR) if makes_vectors else bytearray(session.generate_random(_VECTOR * 8))
@@ -176,7 +178,7 @@ class Clusters(KeyStoreBacking):
             raise _invalid_ciphertext() from None
 
     async def _run(self, store: KeyStore, work: Callable[[Session], T]) -> T:
-        """Run ``work`` in the session, once more in a new one if the session was lost; raises KeyStoreError."""
+        """Run ``work`` in the session, and retry once in a new session if it was lost; raises KeyStoreError."""
 
         def run(cluster: Cluster) -> T:
             try:
@@ -207,7 +209,7 @@ class Clusters(KeyStoreBacking):
     def _finalize(self, library: str) -> None:
         """Discard all sessions and logins of a library; it is initialized again on next use.
 
-        Otherwise a login outlives its session, and the next one is refused (CKR_USER_ALREADY_LOGGED_IN).
+        Otherwise a login outlives its session, and the next login fails (CKR_USER_ALREADY_LOGGED_IN).
         """
         for name, cluster in self._clusters.items():
             if cluster.library == library:
@@ -238,7 +240,6 @@ class Clusters(KeyStoreBacking):
 
 
 def _failure(error: exceptions.PKCS11Error) -> Failure:
-    """Return the failure for an error of the library."""
     unavailable = isinstance(error, PASSING) or is_lost(error)
     return _FAILURES.get(type(error), Failure.HSM_UNAVAILABLE if unavailable else Failure.HSM_FAILED)
 

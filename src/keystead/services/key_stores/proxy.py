@@ -1,8 +1,8 @@
-"""External key stores: HTTPS client for XKS proxies.
+"""External key stores: the HTTPS client for XKS proxies.
 
-It uses the standard library's client in threads, whose overhead of some hundred microseconds is small beside a proxy's
-milliseconds. It connects only to hosts that the operator lists, so customers cannot probe the network (SSRF), and does
-not follow redirects.
+Requests run in threads, whose overhead of a few hundred microseconds is small next to a proxy's milliseconds. The
+client connects only to hosts that the operator lists, so customers cannot probe the network (SSRF), and it does not
+follow redirects.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from keystead.transport.http.client import HttpClient
 T = TypeVar("T")
 
 THREADS: Final = 32
-"""Concurrent requests per host. Waiting counts towards the timeout; a slow host delays no other."""
+"""Time in the queue counts toward the timeout. A slow host does not delay the others."""
 
 _PROBES: Final = MappingProxyType({socket.TCP_KEEPIDLE: 10, socket.TCP_KEEPINTVL: 5, socket.TCP_KEEPCNT: 3})
 """TCP keepalive, so that firewalls keep idle connections and dead ones are detected.
@@ -42,7 +42,7 @@ class ProxyConnection(http.client.HTTPConnection):
     """An HTTPS connection to a host, at the address that the operator configured."""
 
     def __init__(self, host: str, address: tuple[str, int], tls: ssl.SSLContext, timeout: float) -> None:
-        """Connects with the first request."""
+        """The connection opens with the first request."""
         super().__init__(host, timeout=timeout)
         self._address = address
         self._tls = tls
@@ -65,12 +65,12 @@ class ProxyConnection(http.client.HTTPConnection):
 
 
 class Proxies(KeyStoreBacking):
-    """All external key stores. Event loop only; worker threads borrow the connections."""
+    """The backend for all external key stores. Event loop only; worker threads borrow the connections."""
 
     def __init__(
         self, addresses: Mapping[str, tuple[str, int]], tls: ssl.SSLContext, timeout: float, clock: Clock
     ) -> None:
-        """``addresses`` has the allowed hosts; ``timeout`` is in seconds."""
+        """``addresses`` maps each allowed host to the address to connect to; ``timeout`` is in seconds."""
         self._hosts = {host.lower(): (at, ThreadPoolExecutor(THREADS, host)) for host, at in addresses.items()}
         self._tls = tls
         self._timeout = timeout
@@ -92,7 +92,7 @@ class Proxies(KeyStoreBacking):
         )
 
     async def leave(self, store: KeyStore) -> None:
-        """Close idle connections; other key stores with the same endpoint connect again."""
+        """Close the idle connections. Other key stores with the same endpoint will reconnect."""
         self._close_idle(store.endpoint)
 
     async def place(self, store: KeyStore, request: KeyStoreRequest) -> str:
@@ -158,18 +158,18 @@ class Proxies(KeyStoreBacking):
             raise KeyStoreError(Failure.NO_TLS) from None
         except OSError:
             raise KeyStoreError(Failure.UNREACHABLE) from None
-        except (http.client.HTTPException, ValueError):  # the latter for a chunk of negative length
+        except (http.client.HTTPException, ValueError):  # ValueError comes from a negative chunk length
             raise KeyStoreError(Failure.UNREADABLE) from None
         return xks_proxy.parse_response(status, body, expected)
 
     def _post(self, endpoint: str, address: tuple[str, int], sent: xks_proxy.ProxyRequest) -> tuple[int, bytes]:
-        """Return status and body, over an idle connection if possible.
+        """Send a request, over an idle connection if possible, and return the response's status and body.
 
-        The proxy may close an idle connection just as it is used, so retry on a new one. That is safe: no operation of
-        the API changes anything, and proxies accept repeated requests.
+        The proxy may close an idle connection just as it is reused, so the request is then retried on a new one. That
+        is safe because no XKS operation changes anything, and proxies accept repeated requests.
 
-        If an idle connection is silent, the host at its other end may have vanished without closing any. So all are
-        closed, or each of them would cost another request.
+        If an idle connection times out, its host may have vanished without closing any connection. All idle connections
+        are then closed, because each would otherwise fail another request.
         """
         if (idle := self._take_idle(endpoint)) is not None:
             try:

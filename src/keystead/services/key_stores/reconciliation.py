@@ -1,7 +1,7 @@
-"""Tracks the state of customers' keys in key stores, and destroys the HSM keys of those that have ended.
+"""Tracks the state of KMS keys in custom key stores, and destroys the HSM keys of KMS keys that no longer exist.
 
-Front ends deliver signed reports of security modules, and get the next page of keys to report on. The pages cycle
-through all keys, so a lost report is made up for later, and the load does not grow with the number of keys.
+Front ends deliver signed reports from security modules, and receive the next page of keys to report on. The pages cycle
+through all keys, so a lost report is repeated later, and the load does not grow with the number of keys.
 """
 
 import asyncio
@@ -20,16 +20,14 @@ Reporter: TypeAlias = Callable[[str, str], object]
 """Receives the key that could not be destroyed, and the reason."""
 
 PAGE: Final = 64
-"""Keys per request."""
 AGAIN: Final = 60.0
-"""Seconds between attempts to destroy keys."""
 
 
 class Reconciliation:
     """Applies reports, and destroys orphaned keys. Event loop only."""
 
     def __init__(self, register: Register, backings: Backings, clock: Clock, report: Reporter) -> None:
-        """``report`` receives failures."""
+        """``report`` logs failures."""
         self._register = register
         self._backings = backings
         self._clock = clock

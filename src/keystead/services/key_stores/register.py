@@ -1,4 +1,4 @@
-"""The register of key stores: a sealed file of this host, which others may share."""
+"""The key store registry: a sealed file on this host that lists the custom key stores. Other hosts may share it."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final
@@ -14,20 +14,20 @@ from keystead.primitives.labels import Label
 from keystead.primitives.secret import Secret
 
 _PATIENCE: Final = 30
-"""Times that keys without the present one may be given before they count."""
+"""A key list that lacks the file's current key is ignored this many times in a row before it is accepted."""
 
 
 class _StoredRegister(msgspec.Struct, frozen=True, array_like=True):
     stores: tuple[KeyStore, ...] = ()
     proofs: dict[bytes, int] = {}
-    """Expiry of each proof that changed something, to prevent replays."""
+    """The expiry time of each proof that was used for a change, to prevent replays."""
 
 
 class Register:
-    """The stored key stores. Event loop only."""
+    """Stores the custom key stores durably. Event loop only."""
 
     def __init__(self, disk: Disk, randomness: Randomness) -> None:
-        """Load the file; raises SealError or FormatError if it was altered. The service must not start then."""
+        """Load the file; raises SealError or FormatError if it was altered. The service must then not start."""
         self._file = SealedFile(disk, "key-stores", Label.KEY_STORES, randomness)
         self._codec = StrictCodec[_StoredRegister](_StoredRegister, "the register of key stores")
         self._file.validate = self._codec.decode
@@ -39,12 +39,12 @@ class Register:
         """Stores the file for other hosts."""
         self._is_shared = True
         self._key: Secret | None = None
-        """What the next file is to rest under; None for the key that it has."""
+        """The key for sealing the next version of the file; None to keep the current key."""
         self._times_without_present = 0
 
     @property
     def file(self) -> SealedFile:
-        """The file with the register."""
+        """The sealed file that stores the registry."""
         return self._file
 
     @property
@@ -53,9 +53,9 @@ class Register:
         return self._stores
 
     def use_up(self, proof: bytes, expires: int, now: int) -> None:
-        """Remember the proof of a change, durably with the next write; raises ProofReplayed if it was used before."""
+        """Mark a proof as used, durably with the next write; raises ProofReplayed if it was used before."""
         if proof in self._proofs:
-            raise ProofReplayed("the proof changed the key stores before")
+            raise ProofReplayed("the proof was already used to change a key store")
         self._proofs = {used: end for used, end in self._proofs.items() if end > now} | {proof: expires}
 
     def put(self, *stores: KeyStore) -> None:
@@ -68,10 +68,11 @@ class Register:
         self._write({name: kept for name, kept in self._stores.items() if name != store.id})
 
     def use_keys(self, keys: Sequence[Secret]) -> None:
-        """Seal the file under the first of these keys from now on, durably; the others are former ones.
+        """Reseal the file durably under the first of these keys. The others are its predecessors.
 
-        Keys without that of the file come from a host that has not heard of the newest ones yet, unless that goes on:
-        then the register of users has been reinstated, and the newest ones are lost.
+        A list that lacks the file's current key usually comes from a host that has not received the newest keys yet,
+        and is ignored. If that persists, the identity store has been restored and the newest keys are lost, so the list
+        is accepted.
         """
         file = self._file
         is_known = not file.is_keyed(file.sealed) or any(map(file.rests_under, keys))

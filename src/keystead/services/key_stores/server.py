@@ -1,4 +1,4 @@
-"""Handles requests of security modules, and signs the responses."""
+"""Handles the key store requests of security modules, and signs the responses."""
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
@@ -25,7 +25,7 @@ _CONNECTED = b"1"
 
 
 class RequestHandler:
-    """Verifies and performs key-store requests. Event loop only."""
+    """Verifies and performs key store requests. Event loop only."""
 
     def __init__(
         self,
@@ -38,9 +38,9 @@ class RequestHandler:
         key: OperatorKey,
         rate: float = SHARED[KEY_STORE],
     ) -> None:
-        """``state`` returns the newest known domain state, ``key`` signs responses.
+        """``state`` returns the newest known domain state, and ``key`` signs responses.
 
-        ``rate`` limits the requests per second and key store.
+        ``rate`` is the maximum number of requests per second for each key store.
         """
         self._register = register
         self._administration = administration
@@ -55,7 +55,7 @@ class RequestHandler:
         self._errors: Counter[tuple[str, str]] = Counter()
 
     def samples(self) -> Iterator[Sample]:
-        """Return the samples of requests."""
+        """Return the metric samples about requests."""
         for task, durations in self._durations.items():
             yield from durations.samples(metrics.KEY_STORE_DURATION, task)
         for (task, code), count in self._errors.items():
@@ -105,7 +105,7 @@ class RequestHandler:
     async def _random_bytes(self, request: key_store_requests.KeyStoreRequest) -> bytes:
         store = find_store(self._register.stores, request.account, request.store)
         if store.type == EXTERNAL:
-            raise ServiceError("UnsupportedOperationException", "An external key store gives no random bytes.")
+            raise ServiceError("UnsupportedOperationException", "External key stores cannot generate random bytes.")
         connected = self._connected(request)
         self._count(connected)
         try:
@@ -131,7 +131,7 @@ class RequestHandler:
             raise failure.using() from None
 
     def _count(self, store: KeyStore) -> None:
-        """Count a request against the key store's quota; raises ThrottlingException without counting it."""
+        """Count a request against the key store's quota, or raise ThrottlingException without counting it."""
         due = spend(self._due.get(store.id, 0.0), self._clock.monotonic(), self._rate)
         if due is None:
             raise throttled()

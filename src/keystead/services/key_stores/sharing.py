@@ -1,6 +1,6 @@
-"""Shares the register of key stores among hosts, through a database and under keys that all of them get.
+"""Shares the key store registry between hosts through the database, sealed under keys that all of them can fetch.
 
-One service at a time works with it. Another one takes over only if it can open what is there.
+Only one key store service is active at a time. Another one takes over only if it can open the shared registry.
 """
 
 import asyncio
@@ -17,26 +17,24 @@ from keystead.primitives.secret import Secret
 from keystead.services.key_stores.register import Register
 
 AskForKeys: TypeAlias = Callable[[], Awaitable[Sequence[Secret]]]
-"""Returns the keys of the register, newest first; none if there are none. Raises PeerUnavailable, Refusal."""
+"""Returns the registry's keys, newest first, or none if there are none yet. Raises PeerUnavailable, Refusal."""
 _LOOK_AT_DATABASE: Final = 1.0
-"""Seconds between two attempts to open the register in the database."""
 _LOOK_AT_KEYS: Final = 2.0
-"""Seconds between two questions for new keys."""
 
 
 def open_register(disk: Disk, randomness: Randomness) -> Register:
-    """Return the register of this host; raises OperatorError."""
+    """Return this host's registry; raises OperatorError."""
     try:
         return Register(disk, randomness)
     except Refusal as error:
-        raise OperatorError(f"the register of key stores cannot be read: {error}", "restore a backup") from None
+        raise OperatorError(f"the key store registry cannot be read: {error}", "restore a backup") from None
 
 
 async def take_over(file: SealedFile, database: Database, ask: AskForKeys) -> None:
-    """Replace the file by that in the database, unless this host has a newer one.
+    """Replace the local file with the one in the database, unless the local one is newer.
 
-    Of two with the same generation, the one in the database counts: changes are there before a client has an answer.
-    Raises SealError or FormatError if nobody has its key, PeerUnavailable, RepositoryError.
+    If both have the same generation, the database wins, because a change is stored there before the client gets its
+    response. Raises SealError or FormatError if no available key opens it, PeerUnavailable, RepositoryError.
     """
     stored = await newest(database, KEY_STORES)
     if stored is None or stored == file.sealed or file.generation_of(stored) < file.generation_of(file.sealed):
@@ -52,7 +50,7 @@ async def take_over(file: SealedFile, database: Database, ask: AskForKeys) -> No
 
 
 async def until_opened(file: SealedFile, database: Database, ask: AskForKeys, report: Callable[[str], object]) -> None:
-    """Return when this host can open the register of all hosts. Before that, it must not take over from another."""
+    """Return once this host can open the shared registry. Until then it must not take over from another host."""
     while True:
         try:
             await take_over(file, database, ask)
@@ -66,7 +64,7 @@ async def until_opened(file: SealedFile, database: Database, ask: AskForKeys, re
 
 
 async def open_shared_register(disk: Disk, database: Database, ask: AskForKeys, randomness: Randomness) -> Register:
-    """Return the newest register of all hosts, which gets every change; raises OperatorError."""
+    """Return the newest registry of all hosts, set up to share every change; raises OperatorError."""
 
     async def share(file: SealedFile) -> None:
         await SharedRegister(database, KEY_STORES, file).synchronize()
@@ -85,13 +83,13 @@ async def open_shared_register(disk: Disk, database: Database, ask: AskForKeys, 
 
 
 async def follow_keys(register: Register, ask: AskForKeys, report: Callable[[str], object]) -> None:
-    """Seal the register under the newest key as soon as there is one, until cancelled."""
+    """Reseal the registry whenever there is a newer key, until cancelled."""
     has_failed = False
     while True:
         try:
             await use_newest_key(register, ask)
         except (PeerUnavailable, Refusal, RepositoryError, OSError) as error:
-            if has_failed:  # once is normal, while the authentication service starts
+            if has_failed:  # a single failure is normal while the authentication service starts
                 report(str(error))
             has_failed = True
         else:
@@ -100,7 +98,7 @@ async def follow_keys(register: Register, ask: AskForKeys, report: Callable[[str
 
 
 async def use_newest_key(register: Register, ask: AskForKeys) -> None:
-    """Seal the register under the newest key, also for other hosts.
+    """Reseal the registry under the newest key, and share the result with other hosts.
 
     Raises PeerUnavailable, Refusal, RepositoryError, OSError.
     """

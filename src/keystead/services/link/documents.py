@@ -1,4 +1,4 @@
-"""Keeps the domain's documents on this host as new as those of other hosts, and finds out when they contradict."""
+"""Synchronizes this host's domain documents with those of other hosts, and detects forks of the domain."""
 
 import asyncio
 from collections.abc import Callable, Iterable
@@ -17,9 +17,9 @@ from keystead.persistence.domain_directory import Documents, DomainDirectory
 from keystead.services.link.hosts import KnownHosts
 
 INTERVAL: Final = 1.0
-"""Seconds between two looks at the domain directory, and between two messages to other links."""
+"""How often to check the domain directory and announce its newest version to other links."""
 MOST_EXCHANGES: Final = 64
-"""That links with one name may have opened. There are several of them where pods of a deployment share their key."""
+"""Several links can have the same name, because the pods of a deployment share their key."""
 
 
 class EventLog(Protocol):
@@ -29,11 +29,11 @@ class EventLog(Protocol):
         """Log a normal event."""
 
     def rarely(self, level: Literal["warning", "error"], event: str, /, **fields: object) -> None:
-        """Log an event that may repeat at every attempt."""
+        """Log an event that may repeat at every attempt, with a rate limit."""
 
 
 class DomainDocuments:
-    """The documents of this host, which it offers to other links and completes with theirs."""
+    """Offers this host's domain documents to other links, and fetches missing versions from them."""
 
     def __init__(
         self,
@@ -45,7 +45,7 @@ class DomainDocuments:
     ) -> None:
         """``documents`` writes the directory that ``domain`` reads.
 
-        ``changed`` is called with each new state, and with the one that is being installed, if there is one.
+        ``on_change`` is called with each new state, and with the state that is being installed, if any.
         """
         self.hosts = hosts
         self._domain = domain
@@ -65,7 +65,7 @@ class DomainDocuments:
         return self._state.domain_id
 
     async def run(self) -> None:
-        """Follow the directory, and complete it, until cancelled."""
+        """Watch the directory and store fetched documents, until cancelled."""
         while True:
             try:
                 async with asyncio.timeout(INTERVAL):
@@ -77,7 +77,7 @@ class DomainDocuments:
                 await self._complete(exchange, received)
 
     async def look(self) -> None:
-        """Verify what is new in the directory, and announce it."""
+        """Verify any new documents in the directory, and announce them."""
         try:
             await asyncio.to_thread(self._domain.refresh)  # traffic goes on meanwhile
         except (Refusal, OSError) as error:
@@ -92,14 +92,14 @@ class DomainDocuments:
             self._announce()
 
     def _installing(self, token: bytes) -> DomainState | None:
-        """Return the state that a quorum has approved; None if the token does not follow the newest one."""
+        """Return the state in a token that a quorum has approved; None if the token does not follow the newest one."""
         try:
             return accept(self._domain.state, self._domain.hash, token, None).state
         except Refusal:
             return None
 
     def join(self, exchange: "DocumentExchange") -> None:
-        """Tell the other link of each new version. Of too many exchanges with one host, the oldest ends."""
+        """Start announcing new versions to another link. If its host has too many exchanges, close the oldest."""
         same = [one for one in self._exchanges if one.key == exchange.key]
         self._exchanges.append(exchange)
         if len(same) >= MOST_EXCHANGES:
@@ -109,12 +109,12 @@ class DomainDocuments:
         self._tell_hosts([exchange])
 
     def leave(self, exchange: "DocumentExchange") -> None:
-        """End an exchange."""
+        """Stop announcing new versions on an exchange."""
         if exchange in self._exchanges:
             self._exchanges.remove(exchange)
 
     def compare(self, exchange: "DocumentExchange", theirs: links.Newest) -> None:
-        """Fetch the next version if the other link has it; raise the alarm if it has another token of a version."""
+        """Fetch the next version if the other link has it; report a fork if its token for a version differs."""
         if theirs.version > self.newest.version:
             members = tuple(member.id for member in self._state.members)
             exchange.send(links.Fetch(self.newest.version + 1, members))
@@ -122,19 +122,19 @@ class DomainDocuments:
             self._report_fork(exchange)
 
     def answer(self, exchange: "DocumentExchange", request: links.Fetch) -> None:
-        """Send the documents of a version, if they are there."""
+        """Send the documents of the requested version, if this host has them."""
         token = self._documents.token(request.version)
         if token is not None:
             promises = self._documents.promises(request.version, map(ModuleId, request.members))
             exchange.send(links.VersionDocuments(request.version, token, tuple(promises.values())))
 
     def receive(self, exchange: "DocumentExchange", received: links.VersionDocuments) -> None:
-        """Have ``run`` verify documents, unless they are known, or others are waiting."""
+        """Queue documents for ``run`` to verify, unless they are not the next version or others are already queued."""
         if received.version == self.newest.version + 1 and not self._received.full():
             self._received.put_nowait((exchange, received))
 
     def _report_fork(self, exchange: "DocumentExchange") -> None:
-        # A field that the other link chooses, such as the version, would let it fill the log.
+        # Logging a value that the other link chooses, such as its version, would let it flood the log.
         self._log.rarely("error", "domain_forked", host=exchange.host, newest=self.newest.version)
 
     def _announce(self) -> None:
@@ -143,7 +143,7 @@ class DomainDocuments:
         self._tell_hosts(self._exchanges)
 
     def _tell_hosts(self, exchanges: Iterable["DocumentExchange"]) -> None:
-        """Tell the addresses of hosts to the links that do not know them yet, once all links may read them."""
+        """Send the host addresses to links that lack them, once the format level allows that message."""
         if self._documents.format_level < links.HOSTS_LEVEL:
             return
         told = self.hosts.told()
@@ -188,18 +188,18 @@ class DomainDocuments:
 
 
 class DocumentExchange(ChannelHandler):
-    """The messages with one other link. Both ends run this."""
+    """The exchange of domain documents with one other link. Both ends run the same code."""
 
     def __init__(self, documents: DomainDocuments, host: str, *, accepted: bool) -> None:
         """``accepted`` is whether the other link opened the connection."""
         self.host = host
         self.key = (host, accepted)
         self.newest: links.Newest | None = None
-        """What the other link has."""
+        """The newest version that the other link has."""
         self.told: links.Hosts | None = None
-        """The hosts that the other link was told."""
+        """The host addresses last sent to the other link."""
         self.begun = asyncio.Event()
-        """Set when the other link has answered, or has closed the connection."""
+        """Set when the other link has responded or closed the connection."""
         self.ended = asyncio.Event()
         self._documents = documents
         self._channel: Channel | None = None
@@ -215,7 +215,7 @@ class DocumentExchange(ChannelHandler):
             self._channel.close()
 
     def opened(self, channel: Channel) -> None:
-        """Begin with the newest version."""
+        """Start the exchange by announcing the newest version."""
         self._channel = channel
         self._documents.join(self)
 

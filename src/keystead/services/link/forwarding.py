@@ -1,4 +1,4 @@
-"""Forwards bytes between two connections, no faster than the slower one takes them."""
+"""Forwards bytes between two connections, with backpressure from the slower one."""
 
 import asyncio
 import socket
@@ -9,17 +9,17 @@ from keystead.core.ports import ChannelHandler
 from keystead.transport.unix import UnixChannel
 
 UNSENT: Final = 256 * 1024
-"""Unsent bytes of a connection from which on the other one has to wait."""
+"""When a connection has more unsent bytes than this, reading from the other connection pauses."""
 LINGER: Final = 5.0
-"""Seconds for a peer to take the remaining bytes when the other connection has closed."""
+"""Time for a peer to read the remaining bytes after the other connection has closed."""
 SILENCE: Final = 2
-"""Seconds without an acknowledgement after which the kernel closes a connection to another host."""
+"""The kernel closes a connection to another host after this long without a TCP acknowledgement."""
 
 
 def end_with_silence(connection: socket.socket) -> None:
-    """Have the kernel close the connection when the other host vanishes; accepted connections inherit this.
+    """Have the kernel close the connection when the other host vanishes. Accepted connections inherit this.
 
-    It also ends when the other host has taken no data for as long (tcp(7), TCP_USER_TIMEOUT).
+    The connection also closes if the other host reads no data for the same time (tcp(7), TCP_USER_TIMEOUT).
     """
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 1)
@@ -28,16 +28,16 @@ def end_with_silence(connection: socket.socket) -> None:
 
 
 class End(asyncio.Protocol):
-    """One end of a forwarded connection. What arrives before ``join`` is held back."""
+    """One end of a forwarded connection. Data that arrives before ``join`` is buffered."""
 
     def __init__(self, made: Callable[["End"], None] | None = None) -> None:
-        """``made`` is called when the connection is open."""
+        """``on_connected`` is called when the connection is open."""
         self.ended: Callable[[End], None] | None = None
         """Called when the connection has closed."""
         self.other: End | None = None
-        """Where the data goes."""
+        """The end that receives this end's data."""
         self.early = bytearray()
-        """What is held back."""
+        """Data received before ``join`` or ``hand_over``."""
         self._made = made
         self._transport: asyncio.Transport | None = None
         self._lingering: asyncio.TimerHandle | None = None
@@ -48,7 +48,7 @@ class End(asyncio.Protocol):
         return None if self._transport is None or self._transport.is_closing() else self._transport
 
     def join(self, other: "End") -> None:
-        """Forward between both ends from now on. When one closes, the other one does."""
+        """Start forwarding between both ends. When either closes, the other closes too."""
         self.other, other.other = other, self
         for end, opposite in ((self, other), (other, self)):
             if end.transport is None:
@@ -60,7 +60,7 @@ class End(asyncio.Protocol):
             opposite.write(early)
 
     def hand_over(self, handler: ChannelHandler) -> None:
-        """Pass messages to the handler from now on, beginning with what was held back."""
+        """Pass messages to ``handler`` from now on, starting with the buffered data."""
         if self.transport is None:
             handler.closed()
             return
@@ -76,7 +76,7 @@ class End(asyncio.Protocol):
             self.transport.write(data)
 
     def close(self) -> None:
-        """Close when all data is sent, or after LINGER."""
+        """Close once all data is sent, or after LINGER_SECONDS."""
         if self.transport is not None:
             self._lingering = asyncio.get_running_loop().call_later(LINGER, self.abort)
             self.transport.close()
@@ -87,14 +87,14 @@ class End(asyncio.Protocol):
             self._transport.abort()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Call ``made``."""
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's is none by type
+        """Store the transport, and call ``on_connected``."""
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
         self._transport.set_write_buffer_limits(high=UNSENT)
         if self._made is not None:
             self._made(self)
 
     def data_received(self, data: bytes) -> None:
-        """Forward the data, or hold it back."""
+        """Forward the data, or buffer it if there is no other end yet."""
         if self.other is not None:
             self.other.write(data)
             return
@@ -102,17 +102,17 @@ class End(asyncio.Protocol):
         self.hold_back()
 
     def hold_back(self) -> None:
-        """Read no more until there is another end."""
+        """Pause reading until there is another end."""
         if self.transport is not None:
             self.transport.pause_reading()
 
     def pause_writing(self) -> None:
-        """Make the other end wait."""
+        """Pause reading from the other end."""
         if self.other is not None and self.other.transport is not None:
             self.other.transport.pause_reading()
 
     def resume_writing(self) -> None:
-        """Let the other end continue."""
+        """Resume reading from the other end."""
         if self.other is not None and self.other.transport is not None:
             self.other.transport.resume_reading()
 

@@ -1,7 +1,7 @@
-"""Keeps the addresses of the domain's other hosts, which links tell each other.
+"""Tracks the addresses of the domain's other hosts, which links announce to each other.
 
-So a new host, or one that has moved, is known everywhere as soon as it reaches one other host. An address proves
-nothing, and need not: whoever listens there must have the key that the domain lists for that host.
+A new or moved host therefore becomes known everywhere as soon as it reaches one other host. Addresses need not be
+trusted, because the process listening there must hold the key that the domain lists for that host.
 """
 
 from collections.abc import Callable, Mapping
@@ -12,24 +12,25 @@ from keystead.core.protocols.links import MOST_HOSTS, HostAddress, Hosts
 
 
 class KnownHosts:
-    """The hosts that this one knows, by the names of their links."""
+    """The addresses of the hosts that this host knows, by the names of their links."""
 
     def __init__(self, known: Mapping[str, HostAddress]) -> None:
-        """``known`` are those of the last run."""
+        """``known`` has the addresses stored by the previous run."""
         self.own: HostAddress | None = None
-        """What others are told about this host; None if it does not know its own address."""
+        """This host's address as announced to others; None if it is unknown."""
         self._known = dict(known)
         self._named: Mapping[str, HostAddress] | None = None
-        """What an operator has named; None until that was read for the first time."""
+        """The addresses that an operator has configured; None until they are first read."""
         self._heard: set[str] = set()
-        """Hosts that have told their own address."""
+        """Hosts that have announced their own address."""
         self._listed: set[str] = set()
-        """Hosts that the domain listed at the last look."""
+        """Hosts that the domain listed at the last check."""
 
     def name(self, hosts: Mapping[str, HostAddress]) -> None:
-        """Take the hosts that an operator has named on this host. What he has just changed replaces what is known.
+        """Merge the addresses that an operator has configured on this host.
 
-        So does a host that he has just named, unless it has told its address itself.
+        A changed address replaces the known one. So does a newly configured address, unless that host has announced its
+        own.
         """
         before = hosts if self._named is None else self._named
         for name, one in hosts.items():
@@ -39,7 +40,7 @@ class KnownHosts:
         self._named = hosts
 
     def hear(self, sender: str, told: Hosts) -> None:
-        """Take what the link of another host says. It knows best about itself, and nothing better about known hosts."""
+        """Merge another link's announcement. It overrides the sender's own address, and only adds unknown hosts."""
         if told.own is not None:
             self._known[sender] = told.own
             self._heard.add(sender)
@@ -48,7 +49,7 @@ class KnownHosts:
                 self._known[name] = one
 
     def _has_room(self) -> bool:
-        """Forget a host that the domain does not list if there are too many: a captured link can invent them."""
+        """Return whether another host fits, evicting an unlisted one if needed: a compromised link can invent hosts."""
         if len(self._known) >= MOST_HOSTS:
             unlisted = next((name for name in self._known if name not in self._listed | self._heard), None)
             if unlisted is None:
@@ -63,15 +64,15 @@ class KnownHosts:
         return found
 
     def told(self) -> Hosts:
-        """Return what to tell other links: first the hosts that the domain lists."""
-        known = sorted(self._known.items(), key=lambda one: (one[0] not in self._listed, one[0]))
+        """Return the addresses to announce to other links, with the hosts that the domain lists first."""
+        known = sorted(self._known.items(), key=lambda entry: (entry[0] not in self._listed, entry[0]))
         can_be_told = [(name, one) for name, one in known if _can_be_told(one)]
         own = self.own if self.own is not None and _can_be_told(self.own) else None
         return Hosts(own, tuple(can_be_told[:MOST_HOSTS]))
 
 
 def _can_be_told(host: HostAddress) -> bool:
-    """Return whether other links accept this. An operator may have named something else for this host alone."""
+    """Return whether other links accept this address. An operator may configure one that is valid only locally."""
     try:
         msgspec.convert(msgspec.to_builtins(host), HostAddress)
     except msgspec.ValidationError:

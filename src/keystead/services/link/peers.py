@@ -1,4 +1,4 @@
-"""Connections to the links of other hosts, and the local sockets that lead to their services."""
+"""Connections to the links of other hosts, and the local sockets that forward to those hosts' services."""
 
 import asyncio
 import ssl
@@ -16,16 +16,16 @@ from keystead.transport.acceptor import Acceptor
 from keystead.transport.unix import BoundSocket
 
 PATIENCE: Final = 2.0
-"""Seconds to connect to another host, with the TLS handshake."""
+"""Includes the TLS handshake."""
 STABLE: Final = 1.0
-"""Seconds after which a connection counts as a success, which resets the backoff."""
+"""A connection that lasts this long resets the backoff."""
 
 
 class PeerAddress(NamedTuple):
     """Where the link of another host listens."""
 
     name: str
-    """Name of its operator in the domain."""
+    """The link's operator name in the domain."""
     host: str
     port: int
 
@@ -34,16 +34,16 @@ class Peer:
     """The link of another host."""
 
     def __init__(self, address: PeerAddress, trust: Trust, log: EventLog) -> None:
-        """Prepare; each connection is opened when it is needed."""
+        """Connections are opened on demand."""
         self.name = address.name
         self.connected = False
-        """Whether both links exchange documents."""
+        """Whether a document exchange with this link is running."""
         self._address = address
         self._trust = trust
         self._log = log
 
     async def connect(self, opening: links.Opening) -> End:
-        """Return a new connection, whose first message is the opening; raises PeerUnavailable."""
+        """Open a new connection and send ``opening`` as its first message; raises PeerUnavailable."""
         end = End()
         try:
             async with asyncio.timeout(PATIENCE):
@@ -68,7 +68,7 @@ class Peer:
         return end
 
     async def exchange_documents(self, documents: DomainDocuments, randomness: Randomness) -> None:
-        """Keep an exchange of documents with the other link until cancelled."""
+        """Maintain a document exchange with the other link until cancelled."""
         loop = asyncio.get_running_loop()
         backoff = Backoff(jitter=randomness)
         while True:
@@ -82,7 +82,7 @@ class Peer:
                 exchange = DocumentExchange(documents, self.name, accepted=False)
                 end.hand_over(exchange)
                 await exchange.begun.wait()
-                if exchange.newest is None:  # in TLS 1.3, the end that connects learns last that it is refused
+                if exchange.newest is None:  # in TLS 1.3, a client learns of its rejection only after the handshake
                     self._log.rarely("warning", "host_refused", host=self.name)
                 else:
                     self.connected = True
@@ -98,7 +98,7 @@ class Peer:
 
 
 class RemoteService:
-    """A local socket that leads to a service of another host."""
+    """A local socket that forwards connections to a service on another host."""
 
     def __init__(self, peer: Peer, service: str, bound: BoundSocket, log: EventLog) -> None:
         """Accept connections on the bound socket."""
@@ -130,7 +130,7 @@ class RemoteService:
 
 
 class Peers:
-    """The other hosts that this one is joined with, which can change while the process runs."""
+    """The other hosts that this host is linked to. The set can change while the process runs."""
 
     def __init__(
         self,
@@ -140,7 +140,7 @@ class Peers:
         randomness: Randomness,
         log: EventLog,
     ) -> None:
-        """``bind`` returns the local socket for a service of a host; both are given by name."""
+        """``bind`` takes a host name and a service name, and returns the local socket for that service."""
         self._trust = trust
         self._documents = documents
         self._bind = bind
@@ -150,13 +150,13 @@ class Peers:
         self._services: dict[tuple[PeerAddress, str], RemoteService] = {}
 
     def connected(self) -> dict[str, bool]:
-        """Return whether documents are exchanged with each host, by its name."""
+        """Return, for each host name, whether a document exchange with that host is running."""
         return {peer.name: peer.connected for peer, _ in self._exchanges.values()}
 
     async def use(self, wanted: Mapping[PeerAddress, Collection[str]], tasks: asyncio.TaskGroup) -> None:
-        """Join these hosts, each with the services that are wanted there, and no others.
+        """Link to exactly these hosts, and forward to the listed services on each.
 
-        Raises OperatorError if a local socket cannot be used; the call may be repeated.
+        Raises OperatorError if a local socket cannot be used; the call can be retried.
         """
         services = {(address, service) for address, names in wanted.items() for service in names}
         for address in self._exchanges.keys() - wanted.keys():
@@ -174,7 +174,7 @@ class Peers:
 
 
 def _described(end: End) -> dict[str, Any]:
-    """Return the cipher of a connection, and how its key was agreed on, where Python can tell (3.15)."""
+    """Return a connection's cipher and, from Python 3.15, its key exchange group, as log fields."""
     tls: ssl.SSLObject | None = None if end.transport is None else end.transport.get_extra_info("ssl_object")
     if tls is None:
         return {}

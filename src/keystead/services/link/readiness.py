@@ -1,4 +1,4 @@
-"""Tells other hosts the time here, and how it stands with the front ends (``spec/links.md``, section 4)."""
+"""Reports this host's time and the readiness of its front ends to other hosts (``spec/links.md``, section 4)."""
 
 from contextlib import suppress
 
@@ -9,13 +9,13 @@ from keystead.errors import FormatError
 
 
 class Readiness:
-    """Counts the front ends of this host that can serve requests: each has a connection open while it can.
+    """Tracks the front ends on this host that can serve requests. Each keeps a connection open while it can.
 
-    The kernel closes the connection of one that ends, whatever ended it.
+    If a front end exits for any reason, the kernel closes its connection.
     """
 
     def __init__(self, clock: Clock) -> None:
-        """Start without any."""
+        """Start with no ready front end."""
         self._clock = clock
         self._ready: set[FrontEndPresence] = set()
 
@@ -24,7 +24,7 @@ class Readiness:
         return FrontEndPresence(self._ready)
 
     async def report(self) -> Report:
-        """Return what other hosts may know."""
+        """Return the report for other hosts: time, readiness, and the earliest certificate expiry."""
         problem = "" if self._ready else "no front end can serve requests"
         samples = [metrics.HOST_TIME.sample(self._clock.now() / 1000)]
         if ends := [one.certificate_expires for one in self._ready if one.certificate_expires is not None]:
@@ -38,17 +38,17 @@ class FrontEndPresence(ChannelHandler):
     def __init__(self, ready: "set[FrontEndPresence]") -> None:
         self._ready = ready
         self.certificate_expires: float | None = None
-        """Seconds since the epoch, as it has told last."""
+        """The Unix time in seconds that the front end last reported."""
 
     def opened(self, channel: Channel) -> None:  # noqa: ARG002 - there is nothing to send
-        """Count the front end."""
+        """Count the front end as ready."""
         self._ready.add(self)
 
     def received(self, message: Buffer) -> None:
-        """Note when its certificate expires."""
+        """Record when the front end's certificate expires."""
         with suppress(FormatError):
             self.certificate_expires = REPORTS.decode(message).time(metrics.CERTIFICATE_EXPIRES)
 
     def closed(self) -> None:
-        """Count the front end no longer."""
+        """Stop counting the front end as ready."""
         self._ready.discard(self)

@@ -1,4 +1,4 @@
-"""Accepts connections of other hosts' links, and leads them to the services that this host offers."""
+"""Accepts connections from other hosts' links, and forwards them to the services that this host offers."""
 
 import asyncio
 import socket
@@ -16,11 +16,9 @@ from keystead.transport.monitoring import ReportSender
 from keystead.transport.unix import socket_path
 
 PATIENCE: Final = 5.0
-"""Seconds for a TLS handshake, and for the first message."""
+"""Applies separately to the TLS handshake and to the first message."""
 MOST_HANDSHAKES: Final = 512
-"""TLS handshakes at a time."""
 _PREFIX: Final = 4
-"""Bytes of a message's length."""
 
 
 class LinkServer:
@@ -36,7 +34,7 @@ class LinkServer:
         log: EventLog,
         patience: float = PATIENCE,
     ) -> None:
-        """Start to accept; ``offers`` has the address of each offered service."""
+        """Start accepting; ``offers`` maps each offered service to its local address."""
         self._trust = trust
         self.offers = offers
         self._documents = documents
@@ -70,7 +68,7 @@ class LinkServer:
             return None
 
     def serve(self, end: "IncomingEnd", host: str, encoded: bytes) -> None:
-        """Do what the first message asks for, or close the connection."""
+        """Act on a connection's first message, or close the connection if that is not possible."""
         try:
             opening = links.OPENINGS.decode(encoded)
         except Refusal as refusal:
@@ -90,7 +88,7 @@ class LinkServer:
         elif opening.service == links.CLOCK:
             end.hand_over(ReportSender(self._readiness.report))
         else:
-            self._log.rarely("warning", "service_not_offered", host=host)  # its name could fill the log
+            self._log.rarely("warning", "service_not_offered", host=host)  # service names could flood the log
             end.abort()
 
     async def _forward(self, end: End, service: str) -> None:
@@ -105,15 +103,15 @@ class LinkServer:
 
 
 class IncomingEnd(End):
-    """The end of a connection from another host. Its first message says what it is for."""
+    """This host's end of a connection from another host. The first message states the connection's purpose."""
 
     def __init__(self, server: LinkServer, patience: float) -> None:
-        """Close the connection if the message takes longer than ``patience`` seconds."""
+        """Close the connection if the first message takes longer than ``timeout_seconds``."""
         super().__init__()
         self._server = server
         self._patience = patience
         self._host: str | None = None
-        """Name of the other host, until the message is there."""
+        """The other host's name; None once the first message has arrived."""
         self._timeout: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -129,7 +127,7 @@ class IncomingEnd(End):
             self._timeout.cancel()
 
     def hold_back(self) -> None:
-        """Take the first message; hold back the rest until there is another end."""
+        """Handle the first message once it is complete, and buffer the rest until there is another end."""
         if self._host is None:
             super().hold_back()
             return

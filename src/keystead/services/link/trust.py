@@ -1,6 +1,6 @@
 """Authenticates the links of other hosts by the operator keys that the domain lists.
 
-After a change of the domain, new connections are judged by the new list, and those with removed links close.
+After a domain change, new connections are checked against the new list, and connections with removed links are closed.
 """
 
 import os
@@ -15,30 +15,31 @@ from keystead.primitives.openssh import FILE_KEY, OperatorKey
 from keystead.services.link.forwarding import End
 
 MOST_CONNECTIONS: Final = 256
-"""Connections that one other link may open."""
+"""Counts only connections that the other link opened."""
 
 
 class Trust:
-    """The links that the domain lists, and the open connections with them."""
+    """Tracks the links that the domain lists, and the open connections with them."""
 
     def __init__(self, key: OperatorKey, state: DomainState) -> None:
         """``key`` is the operator key of this link."""
         self._key = key
         self._links: Mapping[bytes, Operator] = {}
-        """By raw Ed25519 key."""
+        """The trusted links, by raw Ed25519 public key."""
         self._connections: dict[End, tuple[Operator, bool]] = {}
-        """Each with whether the other link opened it."""
+        """Each connection's operator, and whether the other link opened it."""
         self._contexts: dict[str, ssl.SSLContext] = {}
-        """For connections to other hosts, by name."""
+        """TLS contexts for outgoing connections, by host name."""
         self.server = self._newest = self._context(ssl.PROTOCOL_TLS_SERVER, ())
-        """Given to the listener once; each new connection still gets the newest context."""
+        """Given to the listener once. Each new connection is still switched to the newest context."""
         self.server.sni_callback = self._choose
         self.use(state)
 
     def use(self, state: DomainState, installing: DomainState | None = None) -> None:
-        """Trust the links in this state of the domain, and those that the next one adds; and no others.
+        """Trust exactly the links in ``state``, plus those that ``installing`` adds.
 
-        The next state is approved, but its installation has to reach the module of a new host.
+        ``installing`` is the next state, which is already approved. Its links must be trusted so that its installation
+        can reach the module on a new host.
         """
         listed = [one for each in (installing, state) if each for one in each.operators_with(Permission.LINK).values()]
         links = {one.public.ed25519: one for one in listed if one.public.kind == FILE_KEY}
@@ -57,7 +58,7 @@ class Trust:
         return any(one.name == host for key, one in self._links.items() if key != own)
 
     def client(self, host: str) -> ssl.SSLContext:
-        """Return the context for connections to a host; raises PeerUnavailable if the domain lists no link for it."""
+        """Return the TLS context for connecting to a host; raises PeerUnavailable if its link is not listed."""
         if host not in self._contexts:
             keys = [key for key, one in self._links.items() if one.name == host]
             if not keys:
@@ -66,10 +67,12 @@ class Trust:
         return self._contexts[host]
 
     def admit(self, end: End, host: str | None = None) -> str:
-        """Return the name of the host at the other end of a new connection, which closes if the domain removes it.
+        """Authenticate a new connection and return the other host's name.
 
-        ``host`` is the name that it must have; None if the other link opened the connection. Raises NotPermitted if it
-        has another name, is not listed, or has opened too many connections.
+        It is closed if the domain removes that host.
+
+        ``host`` is the expected name, or None if the other link opened the connection. Raises NotPermitted if the other
+        link has a different name, is not listed, or has opened too many connections.
         """
         tls: ssl.SSLObject | None = None if end.transport is None else end.transport.get_extra_info("ssl_object")
         certificate = None if tls is None else tls.getpeercert(binary_form=True)
@@ -77,7 +80,7 @@ class Trust:
             raise NotPermitted("the connection has closed")
         operator = self._links.get(operator_certificates.certified_key(certificate))
         if operator is None or host not in {None, operator.name}:
-            raise NotPermitted("the other end is not a link of this domain, or not the one that was meant")
+            raise NotPermitted("the other end is not a link of this domain, or not the expected one")
         connection = operator, host is None
         if host is None and list(self._connections.values()).count(connection) >= MOST_CONNECTIONS:
             raise NotPermitted(f"the link of {operator.name} has too many connections")
@@ -94,21 +97,21 @@ class Trust:
         self._connections.pop(end, None)
 
     def _choose(self, connection: ssl.SSLSocket | ssl.SSLObject, _name: str | None, _: ssl.SSLContext) -> None:
-        """Called for each accepted connection, whether or not the client names a server."""
+        """Switch a connection to the newest context. OpenSSL calls this even if the client sends no server name."""
         connection.context = self._newest
 
     def _context(self, side: int, trusted: Iterable[bytes]) -> ssl.SSLContext:
         context = ssl.SSLContext(side)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
-        context.check_hostname = False  # ``admit`` compares the key, which says more than a name
+        context.check_hostname = False  # ``admit`` compares the key, which is stronger than a host name
         context.verify_mode = ssl.CERT_REQUIRED
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         if side == ssl.PROTOCOL_TLS_SERVER:
-            context.num_tickets = 0  # a resumed session would not be judged by the newest list
+            context.num_tickets = 0  # a resumed session would not be checked against the newest list
         anchors = b"".join(map(operator_certificates.anchor, trusted))
         if anchors:
             context.load_verify_locations(cadata=anchors)
-        # OpenSSL reads keys from files only. This one is in memory, without a name.
+        # OpenSSL reads keys only from files, so use an anonymous in-memory file.
         with os.fdopen(os.memfd_create("certificate", os.MFD_CLOEXEC), "wb") as file:
             file.write(operator_certificates.certified(self._key))
             file.flush()

@@ -208,7 +208,7 @@ def test_a_damaged_part_is_kept_and_those_after_it_begin_another_trail(world: Wo
     world.update(*world.copies)
     assert uses(world.archived()["trail-2"]) == [5, 6, 7]
     world.grow_old()
-    with pytest.raises(TrailBroken, match="part 2"):
+    with pytest.raises(TrailBroken, match="audit file 2"):
         world.update(world.removal)
     assert sorted(world.module.host.log.files) == [2, 3, 4]
 
@@ -289,7 +289,7 @@ def test_a_collector_gets_from_the_archive_what_the_module_has_removed(world: Wo
     world.grow_old()
     world.update(world.removal)
     world.restart()
-    with pytest.raises(Exception, match="has not answered yet"):
+    with pytest.raises(Exception, match="has not responded yet"):
         world.update(world.delivery)
     world.update()
     assert world.collector.numbers == [1, 2, 3, 4, 5, 6, 7]

@@ -75,7 +75,7 @@ def test_no_other_operation_of_sts_is_there() -> None:
     async def script(front_end: FrontEnd) -> None:
         answer = await front_end.call("", b"Action=GetSessionToken&Version=2011-06-15", headers=FORM)
         assert answer.status == 400
-        refusal(answer, "InvalidAction", "Of AWS STS there is only GetCallerIdentity here.")
+        refusal(answer, "InvalidAction", "GetCallerIdentity is the only AWS STS operation at this endpoint.")
         assert front_end.authentication.asked == []
 
     run(script)

@@ -116,4 +116,4 @@ def test_who_does_not_say_which_keys_have_news_is_asked_again(answer: Answer) ->
     complaints: list[str] = []
     replicator = Replicator(captured_by(Captured(answer)).access, complaints.append)
     assert not asyncio.run(replicator.find_unsettled())
-    assert complaints == ["FormatError: the module answered something else than it was asked"]
+    assert complaints == ["FormatError: unexpected response from the module to FindPendingReplication"]

@@ -205,7 +205,7 @@ def test_a_host_cannot_name_another_in_its_place(tmp_path: Path, monkeypatch: py
 
     async def main() -> None:
         async with joined(tmp_path) as (_, first, second, _):
-            with pytest.raises(PeerUnavailable, match="not the one that was meant"):
+            with pytest.raises(PeerUnavailable, match="not the expected one"):
                 await first.peer(second, "host-c").connect(Forward(MODULE))
 
     run(main())

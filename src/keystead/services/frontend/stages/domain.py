@@ -1,4 +1,4 @@
-"""Completes DescribeDomain: gathers what this front end knows of its domain, once a module has permitted that."""
+"""Completes DescribeDomain: once a module has authorized the request, gathers the front end's view of its domain."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
@@ -20,7 +20,7 @@ from keystead.services.frontend.stages.events import Domain
 from keystead.transport.replies import in_task
 
 _MEASURED: Final = 1.0
-"""Seconds for which the rate of a rotation is measured."""
+"""How long to measure the progress rate of a domain key rotation."""
 
 
 class DomainDescription:
@@ -35,7 +35,7 @@ class DomainDescription:
         clock: Clock,
         software_version: str,
     ) -> None:
-        """``modules`` returns those that answer, and ``hosts`` what the other hosts have answered last."""
+        """``modules`` returns the IDs of responsive modules, and ``hosts`` the other hosts' latest reports."""
         self._domain = domain
         self._progress = progress
         self._modules = modules
@@ -44,7 +44,7 @@ class DomainDescription:
         self._software_version = software_version
 
     async def complete(self, admitted: Admitted, executed: Executed) -> Executed:
-        """Return the outcome with the description, if a module has permitted it; raises RepositoryError."""
+        """Return the outcome with the description, if a module authorized the request; raises RepositoryError."""
         del admitted
         if executed.outcome.code:
             return executed
@@ -78,7 +78,7 @@ class DomainDescription:
         return described.rotation_of(rotation, self._domain.state, backlog, rate, self._clock.now())
 
     async def _measured(self, before: Rotation) -> tuple[Rotation, int | None]:
-        """Return the rotation a moment later, and its rate unless it has gone on to another stage."""
+        """Return the rotation's state a moment later, and its rate unless it has moved on to another stage."""
         began = self._clock.monotonic()
         await asyncio.sleep(_MEASURED)
         after = await self._progress.rotation() or before

@@ -1,4 +1,4 @@
-"""Completes LookupEvents: takes a module's permit to the event readers, and makes a page of what they answer."""
+"""Completes LookupEvents: sends a module's permit to the event readers, and builds a page from their responses."""
 
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Protocol
@@ -27,32 +27,32 @@ from keystead.transport.replies import in_task
 
 _SECOND: Final = 1_000
 _LONGEST: Final = 100 * 1024
-"""Bytes of an event above which CloudTrail leaves out the parameters of the request."""
+"""Above this size, CloudTrail omits an event's request parameters."""
 _permits: Final = msgspec.json.Decoder(EventsPermitted)
 
 
 class Domain(Protocol):
-    """The domain of a region."""
+    """Provides the state of a region's domain."""
 
     @property
     def state(self) -> DomainState:
-        """Its newest state."""
+        """The newest domain state."""
 
 
 class EventLookup:
     """Looks up events in one region. Owned by the event loop."""
 
     def __init__(self, readers: EventReaders, domain: Domain, clock: Clock, report: Callable[[str], object]) -> None:
-        """The modules of ``domain`` sign; ``report`` tells why a reader's events were not shown."""
+        """``domain`` lists the modules whose signatures count; ``report`` logs why a reader's events were dropped."""
         self._readers = readers
         self._domain = domain
         self._clock = clock
         self._report = report
 
     async def complete(self, admitted: Admitted, executed: Executed) -> Executed:
-        """Return the outcome with the events, if a module has permitted to read them.
+        """Return the outcome with the events, if a module authorized the request.
 
-        Raises PeerUnavailable if no event reader answers, and ServiceError for an invalid token.
+        Raises PeerUnavailable if no event reader responds, and ServiceError for an invalid pagination token.
         """
         request, outcome = admitted.request, executed.outcome
         if outcome.code or not isinstance(request, extension.LookupEventsRequest):
@@ -63,14 +63,14 @@ class EventLookup:
             token = read_token(page)
         except FormatError:
             raise ServiceError(
-                "InvalidNextTokenException", "The token is not that of the page before this one."
+                "InvalidNextTokenException", "NextToken is not the token from the previous page of this query."
             ) from None
         answers = await self._readers.ask(_permits.decode(outcome.body).permit)
         found = best(self._verified(answers, page, token))
         return Executed(replace(outcome, body=encode(self._answer(found, page, token.latest))))
 
     def _verified(self, answers: Sequence[TrailEvents], page: EventPage, token: PageToken) -> Iterator[FoundEvents]:
-        """Return the events of each module, without those of modules about which a reader does not tell the truth."""
+        """Yield each module's events, skipping any module whose events fail verification."""
         members, now = active_members(self._domain.state), self._clock.now()
         ends, is_first = {place.module: place.end for place in token.places}, not page.token
         for answer in answers:
@@ -78,7 +78,7 @@ class EventLookup:
             try:
                 yield verified_events(answer, page.query, ends.get(module), members.get(module), now, is_first=is_first)
             except Refusal as refusal:
-                if is_first:  # otherwise it can be the client who lies, with a token of his own making
+                if is_first:  # on later pages the cause may be a pagination token that the client forged
                     self._report(f"module {module.hex()}: {refusal}")
 
     def _answer(self, found: Sequence[FoundEvents], page: EventPage, latest: int) -> extension.LookupEventsResponse:

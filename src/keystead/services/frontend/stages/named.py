@@ -1,7 +1,7 @@
-"""Resolves principals that requests and responses name, through the authentication service.
+"""Resolves the principals named in requests and responses, through the authentication service.
 
-Before a module executes the request: which principals of a new policy or grant exist. Afterwards: the ARNs of
-principals in the response, since policies and grants are stored with unique ids.
+Before a module executes a request, this finds out which principals in a new policy or grant exist. Afterwards it
+replaces unique IDs in the response with ARNs, because policies and grants are stored with unique IDs.
 """
 
 from collections.abc import Collection
@@ -17,17 +17,15 @@ from keystead.key_requests.execution import Executed
 from keystead.services.frontend.ports import Authentication
 
 _UNIQUE_IDS: Final = ("AIDA", "AROA")
-"""Prefixes of the unique ids of users, and of roles and their sessions."""
+"""For users, and for roles and their sessions."""
 
 
 async def with_named(
     signed: AuthenticationRequest, admitted: Admitted, authentication: Authentication
 ) -> tuple[AuthenticationRequest, Admitted]:
-    """Return the request with a proof that lists which of the principals that it names exist.
+    """Return the request with a new proof that lists which of its named principals exist.
 
-    A request that names nobody is returned unchanged.
-
-    Raises as ``Authentication.authenticate`` does.
+    A request that names no principal is returned unchanged. Raises the same errors as ``Authenticator.authenticate``.
     """
     named = admitted.operation.named_principals(admitted.request)
     if not named:
@@ -39,9 +37,9 @@ async def with_named(
 async def with_arns(
     signed: AuthenticationRequest, admitted: Admitted, executed: Executed, authentication: Authentication
 ) -> Executed:
-    """Return the outcome with ARNs in place of unique ids. Ids of deleted principals stay.
+    """Return the outcome with ARNs in place of unique IDs. The IDs of deleted principals remain.
 
-    Raises as ``Authentication.authenticate`` does.
+    Raises the same errors as ``Authenticator.authenticate``.
     """
     shown, outcome = admitted.operation.rename_principals, executed.outcome
     if shown is None or outcome.code:

@@ -1,7 +1,7 @@
-"""Requests that concern two regions: the modules of both execute them in turn, until one returns the response.
+"""Requests that involve two regions: the modules of both execute them in turn, until one returns the response.
 
-They exchange sealed replication messages, which this process can neither read nor change nor use for another request.
-Each region's modules authorize the request by a proof of their own (``spec/multi-region.md``, section 4).
+The modules exchange sealed replication messages, which this process cannot read, change, or reuse for another request.
+Each region's modules authorize the request with a separate proof (``spec/multi-region.md``, section 4).
 """
 
 from collections.abc import Callable
@@ -23,16 +23,16 @@ class OtherRegion:
     def __init__(
         self, authentication: Authentication, admission: Admission, execution: Callable[[Region], Execution]
     ) -> None:
-        """Authenticate and admit requests for the other region too; ``execution`` returns that of a region."""
+        """The request is also authenticated and admitted in the other region. ``get_executor`` takes a region."""
         self._authentication = authentication
         self._admission = admission
         self._execution = execution
 
     async def complete(self, signed: AuthenticationRequest, admitted: Admitted, executed: Executed) -> Executed:
-        """Return the outcome with the response; ``executed`` has a replication message instead.
+        """Return the final outcome of a request whose first outcome, ``executed``, is a replication message.
 
-        Raises what ``Execution.execute`` and the stages before it raise, and AlreadyExistsException if the other region
-        has a replica of the key already.
+        Raises the errors of ``RequestExecutor.execute`` and the earlier stages, and AlreadyExistsException if the other
+        region already has a replica of the key.
         """
         there = await self._admit_there(signed, admitted)
         for part in (there, admitted):
@@ -43,13 +43,13 @@ class OtherRegion:
                 raise replica_exists() from None
             if not executed.outcome.replication_message:
                 return executed
-        raise FormatError("the modules of two regions do not stop exchanging replication messages")
+        raise FormatError("the modules of two regions exchanged too many replication messages")
 
     async def _admit_there(self, signed: AuthenticationRequest, admitted: Admitted) -> Admitted:
-        """Return the request as the other region's modules execute it, with a proof for them."""
+        """Return the request that the other region's modules execute, with a proof for them."""
         elsewhere = admitted.operation.other_region
         if elsewhere is None:
-            raise FormatError("a replication message for a request that concerns one region")
+            raise FormatError("a module returned a replication message for a single-region request")
         signed = replace(signed, elsewhere=elsewhere.region(admitted.request))
         authenticated = await self._authentication.authenticate(signed)
         return self._admission.admit(elsewhere.operation, admitted.body, authenticated, admitted.digest)

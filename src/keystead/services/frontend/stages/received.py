@@ -1,4 +1,4 @@
-"""First stage: an HTTP request names an operation of the service. Nobody has checked its signature yet."""
+"""First stage: find the operation that an HTTP request names. Its signature has not been verified yet."""
 
 from typing import Final
 
@@ -24,7 +24,7 @@ class Received(msgspec.Struct, frozen=True, gc=False):
     body: bytes
     """Exactly as sent: the signature covers these bytes."""
     signed: AuthenticationRequest
-    """What the authentication service verifies."""
+    """The parts of the request that the authentication service verifies."""
 
 
 def received(request: HttpRequest) -> Received:
@@ -37,7 +37,7 @@ def received(request: HttpRequest) -> Received:
     if request.method != b"POST" or request.path != PATH:
         raise ServiceError("UnknownOperationException")
     names, values, body = request.names, request.values, request.body
-    # The last of repeated headers counts; the authentication service refuses repetitions of these two.
+    # The last of repeated headers counts; the authentication service rejects repetitions of these two.
     operation = None if names.target is None else _TARGETS.get(values[names.target])
     if operation is None:
         raise ServiceError("UnknownOperationException")
@@ -49,6 +49,6 @@ def received(request: HttpRequest) -> Received:
 
 
 def _check_content_type(value: bytes) -> None:
-    """Accept parameters and any case (RFC 9110, section 8.3.1); raises ServiceError."""
+    """Raise ServiceError for a wrong content type, ignoring parameters and case (RFC 9110, section 8.3.1)."""
     if value.partition(b";")[0].strip().lower() != _CONTENT_TYPE:
         raise ServiceError("SerializationException", f"The content type must be {CONTENT_TYPE}.")

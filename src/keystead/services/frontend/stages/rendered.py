@@ -1,6 +1,7 @@
-"""Last stage: the HTTP response."""
+"""Last stage: build the HTTP response."""
 
 from functools import cache
+from http import HTTPStatus
 from typing import Final
 
 from keystead.core.ports import Buffer
@@ -10,7 +11,8 @@ from keystead.errors import ChangesStopped, KeyRolledBack, PeerUnavailable, Serv
 from keystead.key_requests.execution import Executed
 from keystead.transport.http.messages import HttpResponse, response_head
 
-OK: Final = 200
+OK: Final = HTTPStatus.OK.value
+"""A plain integer, because looking up an enum member for every request is slower."""
 _COMMON_HEADERS: Final = {
     "Content-Type": CONTENT_TYPE,
     "Cache-Control": "no-cache, no-store, must-revalidate, private",
@@ -49,7 +51,7 @@ def rendered_error(error: Exception, request_id: bytes) -> HttpResponse:
 
 
 def public_error(error: Exception) -> ServiceError:
-    """Return the error that the caller sees: internal ones only say whether a retry may help."""
+    """Return the error that the caller sees. Internal errors reveal only whether a retry may help."""
     if isinstance(error, ServiceError):
         return error
     return UNAVAILABLE if isinstance(error, PeerUnavailable) else _AFTER_DATA_LOSS.get(type(error), INTERNAL)

@@ -1,8 +1,8 @@
 """Delays the response to a signed change of an alias, so that the client's next request is newer than the alias.
 
-Modules refuse a signed change that names a key by an alias unless it was signed after that alias was set
-(``spec/signed-requests.md``, section 5). Signatures have the time in whole seconds. So a client that creates an alias
-and uses it at once would be refused. Security does not depend on this delay.
+Modules reject a signed change that names a key by an alias unless it was signed after that alias was set
+(``spec/signed-requests.md``, section 5). Signatures carry the time in whole seconds, so a client that creates an alias
+and uses it immediately would be rejected. Security does not depend on this delay.
 """
 
 import asyncio
