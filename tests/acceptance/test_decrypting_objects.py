@@ -115,4 +115,4 @@ def test_what_is_no_file_is_not_replaced_by_one(storage: Service, client: Any, t
 def test_an_endpoint_that_is_no_url_is_named(storage: Service, client: Any, tmp_path: Path) -> None:
     client.put_object(Bucket=BUCKET, Key="far", Body=b"far")
     ended = decrypt(storage, tmp_path / "opened", "far", AWS_ENDPOINT_URL_KMS="keys")
-    assert (ended.returncode, "keys is no URL" in ended.stderr) == (Exit.USAGE, True)
+    assert (ended.returncode, "keys is not an HTTP URL" in ended.stderr) == (Exit.USAGE, True)

@@ -1,6 +1,6 @@
-"""``keystead objects decrypt``: reads an object in the object store, or in a copy of it, without the storage service.
+"""``keystead objects decrypt``: decrypts an object from the object store, or a copy, without the storage service.
 
-Besides the ciphertext, this takes the customer's own permission to decrypt with the KMS key of the object.
+Besides the ciphertext, the caller needs permission to decrypt with the object's KMS key.
 """
 
 import asyncio
@@ -39,7 +39,7 @@ _TIMESTAMP: Final = "%Y%m%dT%H%M%SZ"
 
 
 class _UncachedAmendments(Amendments):
-    """Always looks for the amendment. For a single object that is cheaper, and needs no permission to list."""
+    """Always checks for an amendment. For a single object that is cheaper, and needs no permission to list."""
 
     async def may_exist(self, _bucket: str, /) -> bool:
         """Return True."""
@@ -51,19 +51,24 @@ def object_name(url: str, version: str) -> ObjectName:
     scheme, _, rest = url.partition("://")
     bucket, _, key = rest.partition("/")
     if scheme != "s3" or not bucket or not key:
-        raise UsageError(f"{url} names no object", "write s3://BUCKET/KEY")
+        raise UsageError(f"{url} is not the URL of an object", "use the format s3://BUCKET/KEY")
     return ObjectName(bucket, key, version)
 
 
 def decrypt_object(name: ObjectName, target: Path, url: str, signer: Signer, *, as_json: bool) -> int:
-    """Write the content of an object to a file, once all of it is verified; raises OperatorError."""
+    """Write an object's plaintext to a file, once all of it is verified; raises OperatorError."""
     if target.is_symlink() or (target.exists() and not target.is_file()):  # it would be replaced, not written to
-        raise UsageError(f"{target} is no ordinary file", "name a file: the content is shown only when all is verified")
+        raise UsageError(
+            f"{target} is not a regular file",
+            "choose a regular file: the content is released only after all of it is verified",
+        )
     try:
         size = asyncio.run(_decrypted(name, target, url, signer))
     except ServiceError as error:
         kind = NotFoundError if error.code in {"NoSuchKey", "NoSuchBucket", "NoSuchVersion"} else OperatorError
-        raise kind(f"{name.arn}: {error.message or error.code}", "check the name, and the object store") from None
+        raise kind(
+            f"{name.arn}: {error.message or error.code}", "check the object's name and the object store"
+        ) from None
     if as_json:
         show_json({"file": str(target), "bytes": size})
     print_message(f"written: {target}")
@@ -86,13 +91,13 @@ async def _decrypted(name: ObjectName, target: Path, url: str, signer: Signer) -
 
 
 async def _no_level() -> int:
-    """Return a format level at which nothing may be amended."""
+    """Return a format level at which no object may be amended."""
     return 0
 
 
 @contextmanager
 def _whole(target: Path) -> Iterator[IO[bytes]]:
-    """Yield a file for this user alone, which gets its name only if the block ends without an error."""
+    """Yield a private temporary file, and rename it to ``target`` only if the block succeeds."""
     try:
         with NamedTemporaryFile(dir=target.parent, prefix=f"{target.name}.", delete=False) as output:
             begun = Path(output.name)
@@ -107,7 +112,7 @@ def _whole(target: Path) -> Iterator[IO[bytes]]:
 
 
 def _data_key(found: Found) -> Secret:
-    """Return the data key of an object. Former ones serve if the newest is under material that a backup lacks."""
+    """Decrypt an object's data key, trying older wrapped copies if a backup lacks the newest one's key material."""
     for data_key in found.data_keys[:-1]:
         try:
             return _opened(found.name, data_key)
@@ -130,14 +135,14 @@ class _Decrypted(msgspec.Struct, rename="pascal"):
 
 
 def _asked(environment: Mapping[str, str], action: str, body: bytes, region: str) -> bytes:
-    """Return the answer of Keystead to a signed request; raises OperatorError."""
+    """Send a signed KMS request to Keystead, and return the response body; raises OperatorError."""
     missing = [name for name in _VARIABLES if not environment.get(name)]
     if missing:
-        next_step = f'run eval "$({command("env")})", or set what your AWS clients use'
-        raise UsageError(f"the environment lacks {', '.join(missing)}", next_step)
+        next_step = f'run eval "$({command("env")})", or set the values that your AWS clients use'
+        raise UsageError(f"missing environment variables: {', '.join(missing)}", next_step)
     url, access_key_id, secret = (environment[name] for name in _VARIABLES)
     if not url.startswith(("http://", "https://")):
-        raise UsageError(f"{url} is no URL of a service", "let AWS_ENDPOINT_URL_KMS begin with https://")
+        raise UsageError(f"{url} is not an HTTP URL", "set AWS_ENDPOINT_URL_KMS to a URL that begins with https://")
     token = environment.get("AWS_SESSION_TOKEN")
     headers = {
         "content-type": CONTENT_TYPE,
@@ -159,9 +164,9 @@ def _refused(body: bytes) -> OperatorError:
     except msgspec.DecodeError:
         return _of_another_service()
     code = str(told.get("__type", "")).rpartition("#")[2]
-    message = f"{code}: {told.get('message') or told.get('Message') or 'the data key does not open'}"
-    return ForbiddenError(message, "ask for kms:Decrypt on the key of the object")
+    message = f"{code}: {told.get('message') or told.get('Message') or 'the data key cannot be decrypted'}"
+    return ForbiddenError(message, "request the kms:Decrypt permission on the object's key")
 
 
 def _of_another_service() -> OperatorError:
-    return OperatorError("the answer is not one of AWS KMS", "check AWS_ENDPOINT_URL_KMS")
+    return OperatorError("the server did not return a valid AWS KMS response", "check AWS_ENDPOINT_URL_KMS")

@@ -1,6 +1,6 @@
-"""``keystead objects rewrap``: encrypts the data keys of stored objects again, as a client of the storage service.
+"""``keystead objects rewrap``: re-encrypts the data keys of stored objects, as a client of the storage service.
 
-The storage service could not do this by itself: each object needs the signature of a customer who may decrypt it.
+The storage service cannot do this by itself, because each object needs a request signed by a caller who may decrypt it.
 """
 
 import os
@@ -27,7 +27,6 @@ from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
 
 _VARIABLES: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
 _AT_ONCE: Final = 8
-"""Objects that are worked on at the same time."""
 _HTTP: Final = HttpClient(timeout_seconds=60.0, max_response_bytes=16 * 1024 * 1024)
 """The largest response, a page of 1,000 versions with the longest keys in URL encoding, has under 4 MiB."""
 _ATTEMPTS: Final = 6
@@ -37,28 +36,28 @@ _SAFE: Final = "-_.~"
 
 
 class RewrapProgress(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """How far a bucket is done; the content of the file to continue from."""
+    """The progress of rewrapping a bucket, as stored in the ``--progress`` file."""
 
     bucket: str
     prefix: str
     key_id: str
     after: str = ""
-    """Key and version that the next page begins after."""
+    """The next page starts after this key and ``after_version``."""
     after_version: str = ""
     done: int = 0
     failed: int = 0
 
 
 class StorageClient:
-    """Sends signed requests to the storage service that the environment names. Used by several threads."""
+    """Sends signed requests to the storage service configured in the environment. Thread-safe."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
         """Raises UsageError if a variable is missing."""
         missing = [name for name in _VARIABLES if not environment.get(name)]
         if missing:
             raise UsageError(
-                f"the environment lacks {', '.join(missing)}",
-                f'run eval "$({command("env")})", or set what your S3 client uses',
+                f"missing environment variables: {', '.join(missing)}",
+                f'run eval "$({command("env")})", or set the values that your S3 client uses',
             )
         endpoint, self._access_key_id, self._secret = (environment[name] for name in _VARIABLES)
         self._url = urlsplit(endpoint)
@@ -69,7 +68,7 @@ class StorageClient:
         self._threads = local()
 
     def request(self, method: str, path: str, query: str, headers: Mapping[str, str]) -> tuple[int, bytes]:
-        """Return status and body of the response; tries again while the service is busy.
+        """Return the response's status and body, retrying after server and connection errors.
 
         Raises UnreachableError.
         """
@@ -82,7 +81,7 @@ class StorageClient:
                 if attempt == _ATTEMPTS:
                     raise UnreachableError(
                         f"the storage service at {self._url.netloc} does not answer: {error}",
-                        "check AWS_ENDPOINT_URL_S3, and start the command again: it continues",
+                        "check AWS_ENDPOINT_URL_S3, and run the command again to continue",
                     ) from None
             else:
                 if status < HTTPStatus.INTERNAL_SERVER_ERROR or attempt == _ATTEMPTS:
@@ -103,14 +102,14 @@ class StorageClient:
 def rewrap_objects(
     bucket: str, prefix: str, key_id: str, progress: Path | None, rate: float | None, *, as_json: bool
 ) -> int:
-    """Rewrap all objects of a bucket and their versions; raises OperatorError.
+    """Rewrap all objects in a bucket, with all their versions; raises OperatorError.
 
-    After an interruption, ``progress`` has the position from which the same command continues.
+    After an interruption, the same command resumes from the position in the ``progress`` file.
     """
     client = StorageClient(os.environ)
     position = _continued(progress, RewrapProgress(bucket, prefix, key_id))
     if key_id:
-        terminal.print_message(f"A backup opens these objects from now on only if it has the key {key_id}.")
+        terminal.print_message(f"From now on, a backup can decrypt these objects only if it contains the key {key_id}.")
     with ThreadPoolExecutor(_AT_ONCE) as threads:
         for names, following in _pages(client, position):
             began = time.monotonic()
@@ -135,7 +134,6 @@ def rewrap_objects(
 
 
 def _show(position: RewrapProgress, *, as_json: bool) -> None:
-    """Print what was done."""
     if as_json:
         terminal.show_json({"bucket": position.bucket, "done": position.done, "failed": position.failed})
     else:
@@ -143,20 +141,20 @@ def _show(position: RewrapProgress, *, as_json: bool) -> None:
 
 
 def _continued(progress: Path | None, wanted: RewrapProgress) -> RewrapProgress:
-    """Return where to begin; raises UsageError if the file is of another task."""
+    """Return the position to start from; raises UsageError if the file is invalid or belongs to another job."""
     if progress is None or not progress.exists():
         return wanted
     try:
         found = msgspec.json.decode(to_utf8(progress.read_bytes()), type=RewrapProgress)
     except (msgspec.DecodeError, FormatError):
-        raise UsageError(f"{progress} has no progress", "name another file with --progress") from None
+        raise UsageError(f"{progress} is not a progress file", "choose another file with --progress") from None
     if (found.bucket, found.prefix, found.key_id) != (wanted.bucket, wanted.prefix, wanted.key_id):
-        raise UsageError(f"{progress} is of another bucket, prefix or key", "name another file with --progress")
+        raise UsageError(f"{progress} belongs to another bucket, prefix or key", "choose another file with --progress")
     return found
 
 
 def _pages(client: StorageClient, position: RewrapProgress) -> Iterator[tuple[list[tuple[str, str]], RewrapProgress]]:
-    """Yield keys and versions page by page, each with the position behind it; raises OperatorError."""
+    """Yield each page of keys and versions with the position that follows it; raises OperatorError."""
     while True:
         asked = {
             "encoding-type": "url",
@@ -170,7 +168,7 @@ def _pages(client: StorageClient, position: RewrapProgress) -> Iterator[tuple[li
         if status >= HTTPStatus.MULTIPLE_CHOICES:
             problem = _problem(body)
             if status == HTTPStatus.NOT_FOUND:
-                raise NotFoundError(f"{position.bucket}: {problem}", "see aws s3 ls")
+                raise NotFoundError(f"{position.bucket}: {problem}", "list your buckets with aws s3 ls")
             raise OperatorError(f"cannot list {position.bucket}: {problem}", "check your credentials and permissions")
         page = parse_document(body)
         found = [
@@ -188,10 +186,10 @@ def _pages(client: StorageClient, position: RewrapProgress) -> Iterator[tuple[li
 
 
 def _rewrapped(client: StorageClient, bucket: str, key_id: str, key: str, version: str) -> str:
-    """Rewrap one version; return the problem, or an empty text."""
+    """Rewrap one version; return an error message, or an empty string on success."""
     query = "rewrap=" + (f"&versionId={quote(version, _SAFE)}" if version else "")
     path = f"/{bucket}/{quote(key, f'/{_SAFE}')}"
-    # A version that was deleted meanwhile needs no key. But one wrong 404 must not leave a live one under the old key.
+    # A deleted version needs no rewrap. Try twice, so that one spurious 404 cannot leave a version under the old key.
     for _ in range(2):
         status, body = client.request("POST", path, query, {KEY: key_id} if key_id else {})
         problem = "" if status < HTTPStatus.MULTIPLE_CHOICES else _problem(body)
@@ -204,5 +202,5 @@ def _problem(body: bytes) -> str:
     try:
         error = parse_document(body)
     except ServiceError:
-        return "the answer is not one of a storage service"
+        return "the server did not return a valid S3 response"
     return f"{error.findtext('Code')}: {error.findtext('Message')}"

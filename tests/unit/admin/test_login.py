@@ -126,11 +126,11 @@ def test_a_person_signs_in_on_a_telephone(provider, log_in):
 @pytest.mark.parametrize(
     ("changes", "message"),
     [
-        ({"issuer": "https://other.example"}, "calls itself"),
+        ({"issuer": "https://other.example"}, "reports its issuer as"),
         ({"token_endpoint": "nowhere"}, "does not begin with https://"),
         ({"id_token": ""}, "no ID token"),
         ({"id_token": "a.e30.c"}, "malformed"),
-        ({"id_token": "", "error": "invalid_client"}, "refuses: invalid_client"),
+        ({"id_token": "", "error": "invalid_client"}, "rejected the request: invalid_client"),
     ],
 )
 def test_wrong_answers_of_a_provider_are_refused(changes, message, provider, log_in):
@@ -144,9 +144,9 @@ def test_wrong_answers_of_a_provider_are_refused(changes, message, provider, log
 @pytest.mark.parametrize(
     ("claims", "message"),
     [
-        ({"nonce": "other"}, "answered another request"),
-        ({"aud": "other"}, "for somebody else"),
-        ({"iss": "https://other.example"}, "for somebody else"),
+        ({"nonce": "other"}, "wrong nonce"),
+        ({"aud": "other"}, "another issuer or audience"),
+        ({"iss": "https://other.example"}, "another issuer or audience"),
     ],
 )
 def test_a_token_for_another_request_is_refused(claims, message, provider, log_in):
@@ -191,7 +191,7 @@ def test_a_cache_that_others_can_write_to_is_refused(log_in, computer):
 def test_what_the_service_refuses_is_said(provider, log_in):
     """Another token is tried only if the first was the reason."""
     provider.refused.append("AccessDenied")
-    with pytest.raises(AssertionError, match="refuses: AccessDenied"):
+    with pytest.raises(AssertionError, match="cannot assume the role: AccessDenied"):
         log_in()
     assert len(provider.sessions) == 1
 

@@ -1,6 +1,6 @@
-"""``keystead login``: people sign in at their own provider and get temporary credentials, on their own computer.
+"""``keystead login``: a user signs in with an identity provider and gets temporary credentials.
 
-``provider`` speaks OpenID Connect, ``browser`` and ``device`` are the two ways to sign in, ``role`` obtains the
-credentials, ``cache`` keeps what was obtained, and ``command`` does one after the other. No key host is involved but
-its identity service, which verifies the provider's token by itself.
+The command runs on the user's own computer. ``provider`` implements OpenID Connect, ``browser`` and ``device`` are the
+two sign-in flows, ``role`` assumes the role, ``cache`` stores tokens and credentials, and ``command`` ties them
+together. The only Keystead service involved is the identity service, which verifies the provider's token itself.
 """

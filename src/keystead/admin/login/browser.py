@@ -15,22 +15,20 @@ from keystead.host.terminal import tell_person
 from keystead.primitives.digest import sha256
 
 _PATIENCE: Final = 300
-"""Seconds that a person has to sign in."""
 _LONGEST: Final = 65_536
-"""Maximum bytes of the request by which the browser comes back."""
 _DISPLAYS: Final = ("BROWSER", "DISPLAY", "WAYLAND_DISPLAY")
 _PAGE: Final = "HTTP/1.1 {}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{}"
 
 
 def has_browser() -> bool:
-    """Whether this computer can show a web page to the person."""
+    """Return whether this computer can show a web page to the user."""
     return sys.platform == "darwin" or any(map(os.environ.get, _DISPLAYS))
 
 
 def sign_in(
     provider: providers.Provider, client: providers.Client, port: int, randomness: Randomness
 ) -> providers.TokenAnswer:
-    """Have the person sign in, and return the provider's tokens; ``port`` is 0 for any. Raises OperatorError."""
+    """Have the user sign in, and return the provider's tokens; raises OperatorError. Port 0 means any free port."""
     return asyncio.run(_sign_in(provider, client, port, randomness))
 
 
@@ -43,7 +41,7 @@ async def _sign_in(
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             query = _query(await reader.readuntil(b"\r\n\r\n"))
-            # Any page and any program on this computer can send something here.
+            # Any web page or local program can send a request here; only the real callback has our state.
             is_answer = compare_digest(query.get("state", "").encode(), state.encode())
             text = "You can close this page." if is_answer else "This is not the page that you are looking for."
             writer.write(_PAGE.format("200 OK" if is_answer else "400 Bad Request", len(text), text).encode())
@@ -65,21 +63,20 @@ async def _sign_in(
         try:
             query = await asyncio.wait_for(returned, _PATIENCE)
         except TimeoutError:
-            raise ForbiddenError("nobody signed in within five minutes", "repeat the command") from None
+            raise ForbiddenError("the sign-in timed out after five minutes", "run the command again") from None
     if "code" not in query:
         raise providers.refused(client, query.get("error", "no code"), query.get("error_description", ""))
     form = {"grant_type": "authorization_code", "code": query["code"], "redirect_uri": back, "code_verifier": verifier}
     answer = await asyncio.to_thread(providers.ask_for_tokens, provider, client, form)
     token = providers.require_id_token(answer, client).id_token
     if not compare_digest(providers.claims_of(token, client).nonce.encode(), nonce.encode()):
-        raise ForbiddenError(f"{client.issuer} answered another request than this one", "repeat the command")
+        raise ForbiddenError(f"{client.issuer} returned an ID token with the wrong nonce", "run the command again")
     return answer
 
 
 def _page(
     provider: providers.Provider, client: providers.Client, back: str, state: str, nonce: str, verifier: str
 ) -> str:
-    """Return the URL of the page on which the person signs in."""
     query = {
         "response_type": "code",
         "client_id": client.id,
@@ -95,20 +92,22 @@ def _page(
 
 
 def _show(page: str) -> None:
-    """Open a page in the browser, and tell the person where it is; raises ForbiddenError if nobody can see it."""
+    """Open a page in the browser and print its URL; raises ForbiddenError if neither is possible."""
     is_told = tell_person("sign in on the page that your browser shows, or open it yourself:", page)
     if not is_told and not has_browser():
-        raise ForbiddenError("nobody can see the page to sign in on", "run the same command in a terminal first")
+        raise ForbiddenError(
+            "there is no browser or terminal to show the sign-in page", "run the same command in a terminal first"
+        )
     if has_browser():
-        # In a process of its own, and apart from our output: a client waits until nobody can write there any more.
+        # The browser must not inherit our output, because an AWS client waits until every writer has closed it.
         quiet = [(os.POSIX_SPAWN_OPEN, descriptor, os.devnull, os.O_RDWR, 0) for descriptor in range(3)]
-        # Without -P, Python would import modules from the current directory, which may be anybody's checkout.
+        # Without -P, Python would import modules from the current directory, which may be an untrusted checkout.
         program = [sys.executable, "-P", "-m", "webbrowser", page]
         os.posix_spawn(sys.executable, program, os.environ, file_actions=quiet, setsid=True)
 
 
 def _query(request: bytes) -> dict[str, str]:
-    """Return the parameters in the first line of an HTTP request."""
+    """Return the query parameters in an HTTP request line."""
     parts = request.split(b"\r\n", 1)[0].decode("latin-1").split(" ")
     target = parts[1] if len(parts) > 1 else ""
     return {name: values[0] for name, values in parse_qs(urlsplit(target).query).items()}

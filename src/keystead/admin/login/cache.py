@@ -1,4 +1,4 @@
-"""What people obtained, in their own cache folder and readable for them alone."""
+"""Caches tokens and credentials in the user's cache directory, readable only by that user."""
 
 import os
 from collections.abc import Iterator
@@ -16,18 +16,18 @@ T = TypeVar("T", bound=msgspec.Struct)
 
 
 def cache_folder() -> Path:
-    """Return the folder, as the XDG Base Directory Specification places it."""
+    """Return the cache directory, following the XDG Base Directory Specification."""
     return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "keystead" / "login"
 
 
 class Cache:
-    """Files with what was obtained, one for each purpose."""
+    """Stores each value in its own file, identified by the value's type and a cache key."""
 
     def __init__(self, disk: HostDisk) -> None:
         self._disk = disk
 
     def read(self, kind: type[T], *purpose: str) -> T | None:
-        """Return what was kept; None if there is nothing, or something else."""
+        """Return the cached value, or None if there is none or it is malformed."""
         content = self._disk.read(_name(kind, purpose))
         try:
             return None if content is None else msgspec.json.decode(content, type=kind)
@@ -35,17 +35,18 @@ class Cache:
             return None
 
     def keep(self, value: msgspec.Struct, *purpose: str) -> None:
-        """Keep a value in place of the former one."""
+        """Store a value, replacing the previous one."""
         self._disk.write(_name(type(value), purpose), msgspec.json.encode(value))
 
 
 def _name(kind: type[msgspec.Struct], purpose: tuple[str, ...]) -> str:
+    # The class name is part of the file name, so renaming a cached class signs every user out.
     return f"{sha256(msgspec.json.encode((kind.__name__, *purpose))).hex()[:32]}.json"
 
 
 @contextmanager
 def locked_cache(folder: Path) -> Iterator[Cache]:
-    """Return the cache, which no other process changes meanwhile: so a person signs in once for all that wait.
+    """Yield the cache under an exclusive lock, so that concurrent commands need only one sign-in.
 
     Raises ForbiddenError if other users could replace the files.
     """

@@ -1,4 +1,4 @@
-"""``keystead login``: prints temporary credentials for the person who signs in, or has signed in before."""
+"""``keystead login``: prints temporary credentials, after a sign-in if the cache has none."""
 
 import re
 import time
@@ -21,9 +21,9 @@ from keystead.host.system import HostClock
 from keystead.primitives.randomness import SystemRandomness
 
 _FRESH: Final = 900
-"""Seconds that cached credentials must still last: AWS clients renew others at once."""
+"""Cached credentials must remain valid for this long, because AWS clients immediately refresh any others."""
 _READY: Final = 60
-"""Seconds that a cached ID token must still last."""
+"""A cached ID token must remain valid for this long."""
 _FOREIGN: Final = re.compile(r"[^\w+=,.@-]", re.ASCII)
 _LONGEST_NAME: Final = 64
 
@@ -34,17 +34,17 @@ class LoginOptions(msgspec.Struct, frozen=True, kw_only=True):
     role: str
     client: Client
     url: str
-    """Of the identity service."""
+    """The URL of the identity service."""
     name: str
-    """Of the session; empty for that of the person."""
+    """If empty, the session is named after the user."""
     seconds: int
     on_device: bool
-    """Whether the person signs in on another device."""
+    """Whether the user signs in on another device."""
     port: int
 
 
 def login(options: LoginOptions, *, as_json: bool) -> int:
-    """Print credentials of the role; raises OperatorError."""
+    """Print temporary credentials for the role; raises OperatorError."""
     require_secure(options.url)
     with locked_cache(cache_folder()) as cache:
         credentials = _credentials(options, cache)
@@ -56,13 +56,13 @@ def _credentials(options: LoginOptions, cache: Cache) -> ProcessCredentials:
     kept = cache.read(ProcessCredentials, *purpose)
     if kept is not None and _seconds_left(kept) > _FRESH:
         return kept
-    refusal = OperatorError("there is no token", "repeat the command")
+    refusal = OperatorError("no ID token was obtained", "run the command again")
     for tokens in _tokens(options, cache):
         name = options.name or _name(tokens.id_token, options.client)
         try:
             credentials = take_role(options.url, options.role, name, options.seconds, tokens.id_token)
         except TokenRefused as error:
-            refusal = error  # the next token takes more effort, but may do
+            refusal = error  # the next token takes more effort to get, but may be accepted
         else:
             cache.keep(credentials, *purpose)
             return credentials
@@ -70,7 +70,7 @@ def _credentials(options: LoginOptions, cache: Cache) -> ProcessCredentials:
 
 
 def _tokens(options: LoginOptions, cache: Cache) -> Iterator[TokenAnswer]:
-    """Yield tokens, each with more effort: kept ones, renewed ones, and those for which the person signs in."""
+    """Yield tokens in order of increasing effort: cached, refreshed, and from a new sign-in."""
     client = options.client
     purpose = (client.issuer, client.id, client.scope)
     kept = cache.read(TokenAnswer, *purpose) or TokenAnswer()
@@ -98,7 +98,7 @@ def _sign_in(options: LoginOptions, provider: Provider, client: Client) -> Token
 
 
 def _name(token: str, client: Client) -> str:
-    """Return the person's name in a form that names of sessions have."""
+    """Return the user's name as a valid role session name."""
     claims = claims_of(token, client)
     return _FOREIGN.sub("-", claims.email or claims.preferred_username or claims.sub)[:_LONGEST_NAME].ljust(2, "-")
 

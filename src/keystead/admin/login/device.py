@@ -1,4 +1,4 @@
-"""Signs in with a browser on another computer or telephone: the device authorization grant (RFC 8628)."""
+"""Signs in with a browser on another computer or phone: the device authorization grant (RFC 8628)."""
 
 from collections.abc import Callable
 from typing import Final
@@ -12,30 +12,30 @@ from keystead.host.terminal import tell_person
 
 _GRANT: Final = "urn:ietf:params:oauth:grant-type:device_code"
 _SLOWER: Final = 5
-"""Seconds by which to ask more rarely when the provider demands it."""
+"""Added to the polling interval when the provider responds with ``slow_down``."""
 
 
 class DeviceAnswer(msgspec.Struct, frozen=True):
-    """The provider's answer to a request of a device."""
+    """The provider's response to a device authorization request."""
 
     device_code: str
     user_code: str
     verification_uri: str
     expires_in: int
     interval: int = 5
-    """Seconds between two questions whether the person has signed in."""
+    """The polling interval in seconds."""
 
 
 def sign_in(
     provider: providers.Provider, client: providers.Client, wait: Callable[[float], None]
 ) -> providers.TokenAnswer:
-    """Have the person sign in elsewhere, and return the provider's tokens.
+    """Have the user sign in on another device, and return the provider's tokens; raises OperatorError.
 
-    ``wait`` waits for some seconds. Raises OperatorError.
+    ``wait`` sleeps for a number of seconds.
     """
     if not provider.device_authorization_endpoint:
         raise ForbiddenError(
-            f"{client.issuer} lets nobody sign in on another device", "run the command where there is a browser"
+            f"{client.issuer} does not support signing in on another device", "run the command where there is a browser"
         )
     answer = ask(provider.device_authorization_endpoint, {"scope": client.scope, **providers.identified(client)})
     refusal = providers.decoded(answer.body, providers.TokenAnswer, client)
@@ -43,14 +43,16 @@ def sign_in(
         raise providers.refused(client, refusal.error, refusal.error_description)
     device = providers.decoded(answer.body, DeviceAnswer, client)
     if not tell_person(f"open {device.verification_uri} and enter the code {device.user_code}"):
-        raise ForbiddenError("nobody can see the code to sign in with", "run the same command in a terminal first")
+        raise ForbiddenError(
+            "there is no terminal to show the sign-in code", "run the same command in a terminal first"
+        )
     return _answer(provider, client, device, wait)
 
 
 def _answer(
     provider: providers.Provider, client: providers.Client, device: DeviceAnswer, wait: Callable[[float], None]
 ) -> providers.TokenAnswer:
-    """Ask until the person has signed in."""
+    """Poll the token endpoint until the user has signed in."""
     form = {"grant_type": _GRANT, "device_code": device.device_code}
     interval, waited = max(device.interval, 1), 0
     while waited < device.expires_in:
@@ -66,4 +68,4 @@ def _answer(
         elif answer.error != "authorization_pending":
             providers.claims_of(providers.require_id_token(answer, client).id_token, client)
             return answer
-    raise ForbiddenError("nobody signed in before the code expired", "repeat the command")
+    raise ForbiddenError("the code expired before the sign-in was completed", "run the command again")

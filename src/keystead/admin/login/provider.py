@@ -1,4 +1,4 @@
-"""The person's identity provider: where it is asked for tokens, and what it answers (OpenID Connect Core 1.0)."""
+"""The OpenID Connect client for the user's identity provider: discovery and token requests (Core 1.0)."""
 
 import binascii
 from base64 import urlsafe_b64decode
@@ -17,21 +17,21 @@ _DISCOVERY: Final = "/.well-known/openid-configuration"
 
 
 class Client(msgspec.Struct, frozen=True):
-    """This program, as the provider knows it. ``repr`` omits the secret."""
+    """This program's client registration at the provider. ``repr`` omits the secret."""
 
     issuer: str
     """The provider's URL, exactly as in its tokens."""
     id: str
     scope: str
     secret: str = ""
-    """Some providers give one even to programs that everybody can read."""
+    """Some providers issue a client secret even to public clients."""
 
     def __repr__(self) -> str:
-        return f"Client({self.issuer}, {self.id})"
+        return f"OidcClient({self.issuer}, {self.id})"
 
 
 class Provider(msgspec.Struct, frozen=True):
-    """The provider's own description (OpenID Connect Discovery 1.0)."""
+    """The provider's discovery document (OpenID Connect Discovery 1.0)."""
 
     issuer: str
     authorization_endpoint: str
@@ -41,7 +41,7 @@ class Provider(msgspec.Struct, frozen=True):
 
 
 class TokenAnswer(msgspec.Struct, frozen=True):
-    """The answer to a request for tokens. ``repr`` shows the error alone."""
+    """The token endpoint's response. ``repr`` shows only the error. The class name is part of cache file names."""
 
     id_token: str = ""
     refresh_token: str = ""
@@ -53,7 +53,7 @@ class TokenAnswer(msgspec.Struct, frozen=True):
 
 
 class IdClaims(msgspec.Struct, frozen=True):
-    """Claims in an ID token, as far as this program needs them."""
+    """The ID token claims that this program uses."""
 
     iss: str
     sub: str
@@ -66,12 +66,12 @@ class IdClaims(msgspec.Struct, frozen=True):
 
 
 def discover(client: Client) -> Provider:
-    """Return the provider's description; raises ForbiddenError, UnreachableError."""
+    """Fetch the provider's discovery document; raises ForbiddenError, UnreachableError."""
     answer = ask(client.issuer.removesuffix("/") + _DISCOVERY)
     provider = decoded(answer.body, Provider, client)
     if provider.issuer != client.issuer:  # section 4.3
         raise ForbiddenError(
-            f"{client.issuer} calls itself {provider.issuer}", "give --issuer exactly as the provider writes it"
+            f"the provider at {client.issuer} reports its issuer as {provider.issuer}", "pass exactly that as --issuer"
         )
     for url in (provider.authorization_endpoint, provider.token_endpoint):
         require_secure(url)
@@ -79,61 +79,65 @@ def discover(client: Client) -> Provider:
 
 
 def with_known_scopes(client: Client, provider: Provider) -> Client:
-    """Return the client without the scope for refresh tokens if the provider has none, and would refuse it."""
+    """Return the client without the ``offline_access`` scope if the provider does not list it and would reject it."""
     if not provider.scopes_supported or _OFFLINE in provider.scopes_supported:
         return client
     return replace(client, scope=" ".join([one for one in client.scope.split() if one != _OFFLINE]))
 
 
 def ask_for_tokens(provider: Provider, client: Client, form: Mapping[str, str]) -> TokenAnswer:
-    """Return the answer of the provider, which may be an error."""
+    """Return the token endpoint's response, which may be an error."""
     return decoded(ask(provider.token_endpoint, {**form, **identified(client)}).body, TokenAnswer, client)
 
 
 def identified(client: Client) -> dict[str, str]:
-    """Return the parameters by which the provider knows this program."""
+    """Return the form parameters that identify this client to the provider."""
     return {"client_id": client.id, **({"client_secret": client.secret} if client.secret else {})}
 
 
 def require_id_token(answer: TokenAnswer, client: Client) -> TokenAnswer:
-    """Return the answer if it has an ID token; raises ForbiddenError with what the provider says instead."""
+    """Return the response if it has an ID token; otherwise raise ForbiddenError with the provider's error."""
     if answer.id_token:
         return answer
     if answer.error:
         raise refused(client, answer.error, answer.error_description)
-    raise ForbiddenError(f"{client.issuer} gave no ID token", "let the scope contain openid, as it does by default")
+    raise ForbiddenError(f"{client.issuer} returned no ID token", "include openid in the scope, as the default does")
 
 
 def refused(client: Client, error: str, description: str = "") -> ForbiddenError:
-    """Return the error for a refusal of the provider."""
+    """Return the exception for an error response from the provider."""
     details = f"{error}: {description}" if description else error
     return ForbiddenError(
-        f"{client.issuer} refuses: {details}", "check --client-id, and what the provider permits this client"
+        f"{client.issuer} rejected the request: {details}",
+        "check --client-id, and the client's settings at the provider",
     )
 
 
 def claims_of(token: str, client: Client) -> IdClaims:
     """Return the claims of an ID token that was received from the provider over TLS.
 
-    The identity service verifies its signature. Raises ForbiddenError if the token is not for this program.
+    The signature is not verified here; the identity service does that. Raises ForbiddenError if the token is malformed,
+    or is from another issuer or for another client.
     """
     _, _, rest = token.partition(".")
     payload = rest.partition(".")[0]
     try:
         claims = msgspec.json.decode(urlsafe_b64decode(payload + "=" * (-len(payload) % 4)), type=IdClaims)
     except (binascii.Error, ValueError):
-        raise ForbiddenError(f"{client.issuer} gave a malformed ID token", "report this to its operator") from None
+        raise ForbiddenError(f"{client.issuer} returned a malformed ID token", "report this to its operator") from None
     audiences = [claims.aud] if isinstance(claims.aud, str) else claims.aud
     if claims.iss != client.issuer or client.id not in audiences:
-        raise ForbiddenError(f"{client.issuer} gave an ID token for somebody else", "check --issuer and --client-id")
+        raise ForbiddenError(
+            f"{client.issuer} returned an ID token with another issuer or audience", "check --issuer and --client-id"
+        )
     return claims
 
 
 def decoded(body: bytes, kind: type[T], client: Client) -> T:
-    """Return an answer of the provider; raises ForbiddenError if it is none."""
+    """Decode a JSON response from the provider; raises ForbiddenError if it is malformed."""
     try:
         return msgspec.json.decode(body, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError):
         raise ForbiddenError(
-            f"{client.issuer} does not answer like an OpenID Connect provider", "check --issuer"
+            f"{client.issuer} did not return a valid OpenID Connect response", "check --issuer"
         ) from None

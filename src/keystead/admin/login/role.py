@@ -1,5 +1,6 @@
-"""Obtains temporary credentials of a role from the identity service, for an ID token."""
+"""Exchanges an ID token for a role's temporary credentials at the identity service (AssumeRoleWithWebIdentity)."""
 
+from http import HTTPStatus
 from typing import Final
 
 from keystead.admin.login.web import ask
@@ -7,16 +8,15 @@ from keystead.admin.process_credentials import ProcessCredentials
 from keystead.core.objects.documents import name_of, parse_document
 from keystead.errors import ForbiddenError, OperatorError, ServiceError
 
-_OK: Final = 200
 _OUTDATED: Final = ("ExpiredTokenException", "IDPRejectedClaim", "InvalidIdentityToken")
 
 
 class TokenRefused(ForbiddenError):
-    """The service refuses the ID token; a newer one may do."""
+    """The service rejected the ID token. A newer token may be accepted."""
 
 
 def take_role(url: str, role: str, name: str, seconds: int, token: str) -> ProcessCredentials:
-    """Return credentials of a session with this name; raises OperatorError, TokenRefused if it is for the token."""
+    """Return credentials for a new role session; raises TokenRefused, or another OperatorError."""
     form = {
         "Action": "AssumeRoleWithWebIdentity",
         "Version": "2011-06-15",
@@ -30,7 +30,7 @@ def take_role(url: str, role: str, name: str, seconds: int, token: str) -> Proce
         texts = {name_of(element): element.text or "" for element in parse_document(body).iter()}
     except ServiceError:
         texts = {}
-    if status == _OK and "SessionToken" in texts:
+    if status == HTTPStatus.OK and "SessionToken" in texts:
         return ProcessCredentials(
             texts["AccessKeyId"],
             texts["SecretAccessKey"],
@@ -38,7 +38,9 @@ def take_role(url: str, role: str, name: str, seconds: int, token: str) -> Proce
             expiration=texts["Expiration"],
         )
     if "Code" not in texts:
-        raise OperatorError(f"{url} does not answer like AWS STS", "name the address of Keystead's identity service")
-    message = f"the service refuses: {texts['Code']}: {texts.get('Message', '')}"
+        raise OperatorError(
+            f"{url} did not return a valid AWS STS response", "use the address of Keystead's identity service"
+        )
+    message = f"cannot assume the role: {texts['Code']}: {texts.get('Message', '')}"
     kind = TokenRefused if texts["Code"] in _OUTDATED else ForbiddenError
-    raise kind(message, "ask its operators for the issuer and the role's trust policy")
+    raise kind(message, "ask the service's operators to check the issuer and the role's trust policy")

@@ -1,4 +1,4 @@
-"""Requests to the person's provider and to the identity service. Tokens are in them, so they go over TLS."""
+"""HTTP requests to the identity provider and to Keystead. They carry tokens, so redirects are never followed."""
 
 import os
 import ssl
@@ -11,29 +11,27 @@ from keystead.errors import ForbiddenError, UnreachableError
 from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
 
 _PATIENCE: Final = 30
-"""Seconds that a server has for its answer."""
 _LONGEST: Final = 1024 * 1024
-"""Maximum bytes of an answer."""
 _THIS_COMPUTER: Final = ("localhost", "127.0.0.1", "::1")
 
 
 class Answer(NamedTuple):
-    """The answer to a request."""
+    """The status and body of an HTTP response."""
 
     status: int
     body: bytes
 
 
 def require_secure(url: str) -> str:
-    """Return the URL; raises ForbiddenError if others on the network could read what is sent there."""
+    """Return the URL; raises ForbiddenError unless it uses HTTPS, or HTTP to a loopback address."""
     parts = urlsplit(url)
     if parts.scheme == "https" or (parts.scheme == "http" and parts.hostname in _THIS_COMPUTER):
         return url
-    raise ForbiddenError(f"{url} does not begin with https://", "name the URL that is protected by TLS")
+    raise ForbiddenError(f"{url} does not begin with https://", "use an HTTPS URL")
 
 
 def ask(url: str, form: Mapping[str, str] | None = None) -> Answer:
-    """Return the answer to a GET, or to a POST if there is a form; raises ForbiddenError, UnreachableError."""
+    """Send a GET, or a POST if there is a form, to a secure URL; raises ForbiddenError, UnreachableError."""
     require_secure(url)
     body = None if form is None else urlencode(form).encode()
     headers = {"Accept": "application/json"}
@@ -41,7 +39,7 @@ def ask(url: str, form: Mapping[str, str] | None = None) -> Answer:
         headers["Content-Type"] = "application/x-www-form-urlencoded"
     response = send_request(url, body, headers, "check the URL and the network")
     if HTTPStatus.MULTIPLE_CHOICES <= response.status < HTTPStatus.BAD_REQUEST:
-        raise ForbiddenError(f"{url} redirects elsewhere", "name the URL that it redirects to")
+        raise ForbiddenError(f"{url} redirects elsewhere", "use the URL that it redirects to")
     return response
 
 

@@ -1,4 +1,4 @@
-"""The XML documents of Amazon S3."""
+"""Parses and writes the XML documents of Amazon S3."""
 
 from typing import Any, Final, TypeAlias
 from xml.etree import ElementTree as ET
@@ -11,23 +11,24 @@ ET.register_namespace("", NAMESPACE)  # for documents that are passed on
 DECLARATION: Final = '<?xml version="1.0" encoding="UTF-8"?>\n'
 _DECLARES: Final = b"<!"
 _DEEPEST: Final = 32
-"""Levels of elements in a document, more than any of Amazon S3 has. To write thousands of them again would fail."""
+"""Deeper than any Amazon S3 document. Serializing thousands of levels again would fail."""
 NOT_IN_XML: Final = [chr(code) for code in (*range(0x20), 0xFFFE, 0xFFFF) if chr(code) not in "\t\n\r"]
-"""Characters that no document can have (XML 1.0, section 2.2)."""
+"""Characters that no XML document can contain (XML 1.0, section 2.2)."""
 Content: TypeAlias = Any
-"""Text, a number, or elements: a mapping or pairs of names and their content."""
+"""A string, an integer, or child elements as a mapping or as (name, content) pairs."""
 
 
 def parse_document(content: bytes) -> ET.Element:
     """Return the root element; raises ServiceError MalformedXML.
 
-    Document types are refused, because they can define entities that take all memory; so is UTF-16, which hides them.
+    Document type declarations are rejected, because they can define entities that exhaust memory. UTF-16 is rejected
+    because it could hide such a declaration.
     """
     if _DECLARES in content or b"\0" in content:
         raise _malformed()
     try:
         root = ET.fromstring(content)  # noqa: S314 - there are no entities
-    except (ET.ParseError, LookupError, ValueError):  # the others are about encodings
+    except (ET.ParseError, LookupError, ValueError):  # the last two come from invalid encodings
         raise _malformed() from None
     level = [root]
     for _ in range(_DEEPEST):
@@ -50,5 +51,5 @@ def _malformed() -> ServiceError:
 
 
 def document(root: str, content: Content, namespace: str = NAMESPACE) -> bytes:
-    """Return a document with this root element. Characters that XML does not have become question marks."""
+    """Return a document with this root element. Characters that XML forbids become question marks."""
     return (DECLARATION + write_xml(root, content, namespace, replacement="?")).encode(errors="replace")

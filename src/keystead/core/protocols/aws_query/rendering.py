@@ -1,4 +1,4 @@
-"""Renders answers and errors as XML, and translates the names of errors."""
+"""Renders AWS query protocol responses and errors as XML, and translates error codes."""
 
 from collections.abc import Mapping, Sequence
 from http import HTTPStatus
@@ -24,7 +24,7 @@ _NAMES: Final = MappingProxyType(
         "ValidationException": "ValidationError",
     }
 )
-"""Names of errors, by their names in AWS JSON."""
+"""The query protocol's error names, by their names in AWS JSON."""
 _STATUSES: Final = MappingProxyType(
     {
         "AccessDenied": 403,
@@ -57,30 +57,31 @@ _STATUSES: Final = MappingProxyType(
         "ValidationError": 400,
     }
 )
-"""HTTP status of each error. Whatever else fails is an internal failure."""
+"""The HTTP status of each error. Any other error is reported as an internal failure."""
 _INTERNAL: Final = "InternalFailure"
 
 Content: TypeAlias = "str | Mapping[str, Content] | Sequence[Content]"
-"""Text, a structure or a list."""
+"""A string, a structure or a list."""
 
 
 def render(service: str, action: str, content: Mapping[str, Content] | None, request_id: str) -> bytes:
-    """Return the body of an answer; ``content`` is None for an operation without a result."""
+    """Return the body of a response; ``content`` is None for an operation without a result."""
     result: Mapping[str, Content] = {} if content is None else {f"{action}Result": content}
     metadata: Mapping[str, Content] = {"ResponseMetadata": {"RequestId": request_id}}
     return _document(service, f"{action}Response", {**result, **metadata})
 
 
 def error_name(code: str) -> str:
-    """Return the name of an error in this protocol, given that or its name in AWS JSON."""
+    """Return the query protocol's name for an error, given either that name or its name in AWS JSON."""
     name = _NAMES.get(code, code)
     return name if name in _STATUSES else _INTERNAL
 
 
 def caller_error_name(code: str) -> str:
-    """Return the name of an error about who signed the request, given its name in AWS JSON.
+    """Return the query protocol's name for an error about the caller's credentials, given its name in AWS JSON.
 
-    AWS STS has an ``ExpiredTokenException`` of its own, about tokens of identity providers.
+    This differs from ``translate_error_code`` because AWS STS has its own ``ExpiredTokenException``, which is about
+    tokens from identity providers.
     """
     return "ExpiredToken" if code == "ExpiredTokenException" else error_name(code)
 
