@@ -1,19 +1,21 @@
-"""The security module: the only process that uses keys in clear.
+"""The security module: the only process that uses keys in plaintext.
 
-**Holds** its identity key and sealing key, sealed on disk under a root secret; domain keys, in memory only; operators'
-session keys until they expire; customers' keys for one frame of requests.
+**Holds** its identity key and sealing key, stored on disk sealed under a root secret; the domain keys, in memory only;
+operators' session keys until they expire; and customers' keys for one frame of requests.
 
-**Never** holds a credential, keeps a customer's key longer than one frame, writes or logs a key in clear, or sends a
-key to anyone but another member, sealed to it.
+**Never** holds a customer's credentials, keeps a customer's key for longer than one frame, writes or logs a key in
+plaintext, or sends a key to anyone but another member, sealed to that member.
 
-**Who may call it:** anyone who can connect may read its identity and submit signed documents. Frames need a session of
-an installed operator. Customers' requests need an operator with the permission to serve, and a proof that an operator
-with the permission to vouch made.
+**Who may call it:** anyone who can connect may read its identity and submit signed documents. Frames need the session
+of an operator that the installed domain token lists. Customers' requests need an operator with the SERVE permission,
+and a proof from an operator with the VOUCH permission.
 
-**If it is compromised:** the superuser of its host can use the domain keys that the module held as a member, and sign
-as the module. The superuser cannot change the domain alone, nor decrypt what is sealed after the module was removed and
-the domain keys were rotated.
+**If it is compromised:** root on its host can use the domain keys that the module held as a member, and can sign as the
+module. Root cannot change the domain alone, or decrypt data that is sealed after the module was removed and the domain
+keys were rotated.
 
-A request passes ``server``, then ``requests``, which uses ``vault`` for customers' keys. A domain token passes
-``server`` and ``control``, then ``membership``. ``state`` stores what must survive a restart.
+**Where to start reading:** a customer's request goes through ``server`` and then ``requests``, which calls ``vault`` to
+use customers' keys. A domain token goes through ``server``, ``control`` and then ``membership``. ``state`` stores what
+must survive a restart, and ``module`` wires these parts together. In comments, T1, M1 and L1 and so on are the
+attackers, mitigations and limits of ``docs/threat-model.md``.
 """

@@ -1,6 +1,6 @@
 """Verifies the attestation documents of recipients (``spec/attested-recipients.md``).
 
-A separate file because it loads X.509 support, which only modules with configured roots need.
+This is a separate file because it loads X.509 support, which a module needs only if it has roots of trust configured.
 """
 
 from functools import partial
@@ -17,20 +17,24 @@ class AttestationVerifier:
     """Accepts a document only if its certificate chain ends at a configured root. Implements ``Attestation``."""
 
     def __init__(self, roots: Roots, randomness: Randomness) -> None:
-        """Trust these roots."""
+        """Trust these root certificates."""
         self._roots = roots
         self._randomness = randomness
 
     def attested(self, document: bytes, now: int) -> AttestedRecipient:
-        """Return the attested environment and its measurements.
+        """Verify an attestation document, and return its recipient and measurements.
 
-        Raises FormatError for a malformed document; SignatureError if it is older or newer than five minutes, or its
-        signature or certificate chain does not verify.
+        Raises FormatError for a malformed document. Raises SignatureError if its timestamp is more than five minutes
+        from ``now``, or if its signature or certificate chain does not verify.
         """
         parsed = decode(document)
+        # Stops the replay of an old document, whose environment may no longer be in the attested state.
         if abs(now - parsed.timestamp) > FRESH_MS:
             raise SignatureError("the attestation document is more than five minutes old, or from the future")
+        # Reject an unusable public key now, before the operation has generated or decrypted a secret.
         recipient_key(parsed.public_key)
+        # Stops a caller from forging measurements to satisfy a key policy, or from naming a public key of its own
+        # (M20).
         verify(
             parsed.signed,
             parsed.signature,

@@ -1,6 +1,6 @@
-"""Handles control messages.
+"""Handles control messages: session setup, changes of the domain, and scheduled work on keys.
 
-The sender is not authenticated: each message carries signatures or sealed data that this module verifies itself.
+The sender is not authenticated. Each message carries signatures or sealed data that the module verifies itself.
 """
 
 from collections.abc import Callable, Mapping
@@ -29,11 +29,11 @@ _OF_RECORDS: Final = (
     messages.FindDamage,
     messages.DiscardDamage,
 )
-"""Messages about key records. A module out of service could open none and would report that nothing is due."""
+"""Messages about key records. A module that is out of service cannot open records, and would report nothing as due."""
 
 
 def answer(module: SecurityModule, connection: ModuleEnd, request: Request, now: int) -> Answer:
-    """Return the answer to a control message. Raises a Refusal, and then nothing was changed."""
+    """Handle a control message and return the response. If this raises a Refusal, nothing has changed."""
     match request:
         case messages.Negotiate(hello):
             return _negotiate(module, connection, hello, now)
@@ -42,7 +42,8 @@ def answer(module: SecurityModule, connection: ModuleEnd, request: Request, now:
                 module.require_service()
             session = module.sessions.open(token, now)
             if session.owner.operator in module.serving:
-                module.trail.require_disk()  # it can answer nothing without an audit trail
+                # Without an audit trail the module can serve no request, so the front end should pick another one.
+                module.trail.require_disk()
             attached = connection.attach(request, session.owner, session.key.view, now)
             module.client_levels[connection] = session.owner.operator, level_in_nonce(request.client_nonce)
             return attached
@@ -53,6 +54,7 @@ def answer(module: SecurityModule, connection: ModuleEnd, request: Request, now:
 
 
 def _negotiate(module: SecurityModule, connection: ModuleEnd, hello: bytes, now: int) -> messages.Negotiated:
+    # Only an operator that the domain lists gets a session, and only with a hello signed for this connection (M8).
     admitted = handshake.admit(hello, connection.greeting, module.operators, now)
     grant = module.sessions.grant(admitted, now)
     with grant.session_key:
@@ -126,6 +128,7 @@ def _read_forwarded(module: SecurityModule, request: messages.ReadForwardedChang
     found = messages.ForwardedChanges(*module.executor.forwarded.since(request.after))
     if not found.changes:
         return found
+    # The coordinator stores these changes, so the signature stops a link (T13) from forging them.
     signed = messages.signed_changes(module.incarnation, request.after, found)
     return replace(found, signature=module.identity.signing.sign_ed25519(Label.FORWARDED_CHANGES, signed))
 

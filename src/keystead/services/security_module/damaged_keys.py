@@ -1,6 +1,6 @@
 """Removes the damaged parts of a key's record (``spec/damaged-keys.md``).
 
-The caller is not trusted. The module removes only parts that a quorum named and that do not decrypt here.
+The caller is not trusted. The module removes a part only if a quorum named it and it fails to decrypt here (M28).
 """
 
 from collections.abc import Container, Iterable
@@ -19,10 +19,10 @@ from keystead.services.security_module.module import SecurityModule
 
 
 class _Examined(msgspec.Struct, frozen=True):
-    """A key whose metadata record decrypts."""
+    """The intact and the damaged versions of a key whose metadata record decrypts."""
 
     key: OpenedKey
-    """Has only those tokens that the metadata record names."""
+    """The key, with only those tokens that its metadata record names."""
     damaged: tuple[int, ...]
     """Versions with a token that is missing, does not decrypt, or is not named by the metadata record."""
     rewrapped: tuple[TokenChange, ...]
@@ -30,7 +30,7 @@ class _Examined(msgspec.Struct, frozen=True):
 
 
 def find_damage(module: SecurityModule, request: FindDamage) -> DamageFound:
-    """Return what does not decrypt; raises RetiredKey if the only reason is a retired domain key."""
+    """Report which parts of a record fail to decrypt; raises RetiredKey if a retired domain key is the only cause."""
     examined = _examined(module, request.record)
     return DamageFound(None) if examined is None else DamageFound(examined.key.metadata.arn, examined.damaged)
 
@@ -38,10 +38,11 @@ def find_damage(module: SecurityModule, request: FindDamage) -> DamageFound:
 def discard_damage(module: SecurityModule, request: DiscardDamage, now: int) -> DamageDiscarded:
     """Return the change that removes the damaged parts of a key's record.
 
-    Raises StateMismatch if the quorum named another key, or not all damaged parts; RecordError for the record of
-    another key or an outdated one; and what ``approved_change`` and ``find_damage`` raise.
+    Raises StateMismatch if the quorum named another key or not all damaged parts, and RecordError if the record is
+    outdated or belongs to another key. Errors of ``verify_approved_change`` and ``find_damage`` pass through.
     """
     current = module.membership.current
+    # Stops the coordinator (T5) or a minority of operators (T7) from destroying key material on their own.
     change = approved_change(current.state, current.hash, request.approved, now, DiscardDamaged)
     named = next((damaged for damaged in change.keys if damaged.key == request.key), None)
     if named is None:
@@ -52,9 +53,12 @@ def discard_damage(module: SecurityModule, request: DiscardDamage, now: int) -> 
             raise StateMismatch("the key's metadata record is damaged too: make a new request")
         return DamageDiscarded(None, is_lost=True)
     key, damaged = examined.key, examined.damaged
+    # Stops the caller from applying the approval for one key to the record of another.
     if key.metadata.arn != named.key:
         raise RecordError("the record belongs to another key")
+    # Stops the caller from getting an old record resealed as the newest state of the key (L3).
     module.executor.require_newest(key.metadata, now)
+    # Stops the caller from corrupting more versions after the quorum has signed, to get them discarded too.
     if not set(damaged) <= set(named.versions):
         raise StateMismatch("the quorum did not name all damaged versions of the key: make a new request")
     if not damaged:
@@ -70,7 +74,7 @@ def discard_damage(module: SecurityModule, request: DiscardDamage, now: int) -> 
 
 
 def _examined(module: SecurityModule, record: KeyRecord) -> _Examined | None:
-    """Return which parts of a record decrypt; None if the metadata record does not."""
+    """Find out which parts of a record decrypt; return None if the metadata record does not."""
     try:
         key = module.vault.open_record(KeyRecord(record.head, {}, {}))
     except RecordError as error:
@@ -99,6 +103,9 @@ def _rewrapped(module: SecurityModule, key: OpenedKey, version: int) -> TokenCha
 
 
 def _require_damage(error: RecordError) -> None:
-    """Raise RetiredKey if the record is intact but its domain key is retired. Retirement can be undone."""
+    """Raise RetiredKey if the record is intact but its domain key is retired.
+
+    That is reversible, so it is not damage.
+    """
     if isinstance(error.__cause__, RetiredKey):
         raise error.__cause__ from None

@@ -1,4 +1,4 @@
-"""The security module's keys in a PKCS #11 device, which another process uses for it (``spec/device.md``)."""
+"""Uses the module's keys in a PKCS #11 device, by calling the device service (``spec/device.md``)."""
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -18,22 +18,28 @@ class DeviceService(Protocol):
 
     @property
     def losses(self) -> int:
-        """How often a connection has ended, and with it every open key."""
+        """How many connections have ended so far. The end of a connection closes every open key."""
 
     def call(self, request: device.Request) -> device.Answer:
-        """Return the answer; raises PeerUnavailable if the connection ended, DeviceUnavailable if nobody answers."""
+        """Send a request and return the response.
+
+        Raises PeerUnavailable if the connection ends, and DeviceUnavailable if the service does not respond.
+        """
 
 
 class Device:
-    """The device, by its service. Methods raise DeviceUnavailable. Owned by the event loop, which waits for answers."""
+    """The module's hardware security module, reached through the device service.
+
+    Methods block the event loop until the response arrives, and may raise DeviceUnavailable.
+    """
 
     def __init__(self, service: DeviceService) -> None:
-        """Use this connection."""
+        """Use this connection to the device service."""
         self._service = service
 
     @property
     def losses(self) -> int:
-        """How often a connection has ended, and with it every open key."""
+        """How many connections have ended so far. The end of a connection closes every open key."""
         return self._service.losses
 
     def root_secrets(self) -> Mapping[int, "DeviceKey"]:
@@ -52,34 +58,34 @@ class Device:
 
     @cached_property
     def public_key(self) -> bytes:
-        """The modulus of the RSA key to which keys are wrapped; empty if the device is not to have them."""
+        """The modulus of the device's RSA wrapping key; empty if the device does not hold domain keys."""
         return self.call(device.PublicKey, device.ReadPublicKey()).modulus
 
     def unwrap(self, wrapped: bytes, name: str) -> "DeviceKey":
-        """Return a key that was wrapped for this device. Its first use raises SealError if it was not."""
+        """Return a handle to a key that was wrapped for this device. If it was not, the first use raises SealError."""
         return DeviceKey(self, device.UnwrapKey(wrapped, name))
 
     def generate(self, name: str) -> "DeviceKey":
-        """Return a new key with this label."""
+        """Generate a key with the label ``name`` in the device."""
         created = self.call(device.KeyGenerated, device.GenerateKey(name))
         key = self.unwrap(created.wrapped, name)
         key.opened = self.losses, created.key
         return key
 
     def wrap(self, key: "DeviceKey", member: ModuleId) -> bytes:
-        """Return a key for the device of a member of the domain; raises NotExportable if it has none."""
+        """Wrap a key for the device of a domain member; raises NotExportable if the member has no device."""
         return self.retry(lambda: self.call_once(device.KeyWrapped, device.WrapKey(key.number(), member))).wrapped
 
     def follow(self, token: bytes, promises: tuple[bytes, ...]) -> None:
-        """Show the device the installed domain token; raises what it does not accept."""
+        """Send the installed domain token to the device service; raises a Refusal if the service rejects it."""
         self.call(device.Done, device.ShowDomain(token, promises))
 
     def call(self, kind: type[A], request: device.Request) -> A:
-        """Return an answer of this kind. The request must be harmless to repeat."""
+        """Send an idempotent request, retry it once after a disconnect, and return the response of type ``kind``."""
         return self.retry(lambda: self.call_once(kind, request))
 
     def retry(self, work: Callable[[], T]) -> T:
-        """Do some work, and again if the connection ended meanwhile: the device service may have restarted."""
+        """Call ``work``, and retry once if the connection ends: the device service may have restarted."""
         try:
             return work()
         except PeerUnavailable:
@@ -89,24 +95,24 @@ class Device:
                 raise DeviceUnavailable(str(error)) from None
 
     def call_once(self, kind: type[A], request: device.Request) -> A:
-        """Return an answer of this kind; also raises PeerUnavailable if the connection ends."""
+        """Send a request and return the response of type ``kind``; raises PeerUnavailable if the connection ends."""
         answer = self._service.call(request)
         if isinstance(answer, device.Refused):
             raise answer.error()
         if not isinstance(answer, kind):
-            raise DeviceUnavailable("the device service gave an answer of another kind")
+            raise DeviceUnavailable(f"unexpected response from the device service: expected {kind.__name__}")
         return answer
 
 
 class DeviceKey:
-    """A key in the device. Implements ``RemoteKey``."""
+    """A handle to a key in the device. Implements ``RemoteKey``."""
 
     def __init__(self, within: Device, opening: device.Request) -> None:
-        """``opening`` opens the key, again on every new connection."""
+        """Create the handle. The request that opens the key is sent again on every new connection."""
         self._device = within
         self._opening = opening
         self.opened: tuple[int, int] | None = None
-        """After how many losses the key was opened, and its number."""
+        """The disconnect count at which the key was opened, and the key's number on that connection."""
 
     def __repr__(self) -> str:
         return "<DeviceKey>"
@@ -118,9 +124,9 @@ class DeviceKey:
         )
 
     def number(self) -> int:
-        """Return the key's number on the present connection; open it first if necessary.
+        """Open the key if necessary, and return its number on the current connection.
 
-        Also raises PeerUnavailable if the connection ends.
+        Raises PeerUnavailable if the connection ends.
         """
         if self.opened is None or self.opened[0] != self._device.losses:
             number = self._device.call_once(device.Opened, self._opening).key
@@ -128,8 +134,8 @@ class DeviceKey:
         return self.opened[1]
 
     def wipe(self) -> None:
-        """Close the key. It opens again when it is used again."""
+        """Close the key. The next use reopens it."""
         opened, self.opened = self.opened, None
         if opened is not None and opened[0] == self._device.losses:
-            with suppress(DeviceUnavailable):  # which closes every key
+            with suppress(DeviceUnavailable):  # a lost connection closes every key anyway
                 self._device.call(device.Done, device.CloseKey(opened[1]))

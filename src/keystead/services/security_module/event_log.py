@@ -14,29 +14,29 @@ _encoder: Final = msgspec.json.Encoder()
 
 
 class Sink(Protocol):
-    """Where lines are written, such as an unbuffered file."""
+    """The destination of log lines, such as an unbuffered file."""
 
     def write(self, line: bytes, /) -> object:
         """Write one line, including its line feed."""
 
 
 class EventLog:
-    """Writes events. Errors of the sink are ignored: a full log must not stop the module."""
+    """Writes log events. Write errors are ignored, because a full disk must not stop the module here."""
 
     def __init__(self, sink: Sink, clock: Clock) -> None:
-        """Write to the sink, with timestamps of the clock."""
+        """Write to ``sink``, with timestamps from ``clock``."""
         self._sink = sink
         self._clock = clock
         self._repeats = LogThrottle()
 
     def event(self, name: str, /, *, level: Literal["info", "warning", "error"] = "info", **fields: Value) -> None:
-        """Write an event. ``fields`` may be numbers, names and ids, never parts of a request or of a key."""
+        """Log an event. ``fields`` may hold numbers, names and ids, but never parts of a request or of a key."""
         line = {"time": self._clock.now(), "level": level, "role": "module", "event": name, **fields}
         with suppress(OSError):  # a full log must not stop the module: it is not the audit trail
             self._sink.write(printable_json(_encoder.encode(line)) + b"\n")
 
     def rarely(self, name: str, /, **fields: Value) -> None:
-        """Write a failure that may repeat: at most every ten minutes, with the number left out since."""
+        """Log a failure that may repeat: at most every ten minutes, with the number of suppressed repeats."""
         suppressed_before = self._repeats.suppressed_before((name, *fields.items()), self._clock.monotonic())
         if suppressed_before is not None:
             left_out: dict[str, Value] = {"left_out": suppressed_before} if suppressed_before else {}

@@ -1,7 +1,10 @@
 """Scheduled work on customers' keys: deletion, expiry, rotation, replication, and receipts of shredding.
 
-The coordinator triggers it but is not trusted. The module acts only on dates and settings in the sealed metadata
-record, by its own clock; to end a key it also needs the signed statement of another member.
+The coordinator triggers this work, but is not trusted. The module acts only on the dates and settings in the sealed
+metadata record, and by its own clock. To end a key, it also needs a signed statement from another member.
+
+The coordinator also supplies the records. ``require_newest`` stops it from passing an outdated record that this module
+can recognize, such as one from before a deletion was cancelled (L3).
 """
 
 from collections.abc import Iterable
@@ -25,9 +28,9 @@ _NOT_DUE: Final = b""
 
 
 def pending_replication(module: SecurityModule, heads: tuple[bytes, ...]) -> tuple[bool, ...]:
-    """Return for each sealed metadata record whether its key has replication messages to send.
+    """Return, for each sealed metadata record, whether its key has replication messages to send.
 
-    False if the record does not decrypt.
+    The result is False for a record that does not decrypt.
     """
     return tuple([_has_pending_replication(module, head) for head in heads])
 
@@ -35,9 +38,9 @@ def pending_replication(module: SecurityModule, heads: tuple[bytes, ...]) -> tup
 def write_replication(
     module: SecurityModule, request: messages.WriteReplication, now: int
 ) -> messages.ReplicationWritten:
-    """Return the key's next own change, or else its messages to the regions that are configured.
+    """Return the key's next local change if it has one, and otherwise its messages to the configured regions.
 
-    Raises what ``ReplicationMessages.write_message`` raises.
+    Errors of ``ReplicationMessages.write_message`` pass through.
     """
     key = module.vault.open_record(request.record)
     module.executor.require_newest(key.metadata, now)
@@ -58,7 +61,7 @@ def write_replication(
 def apply_replication(module: SecurityModule, request: messages.ApplyReplication) -> messages.ReplicationApplied:
     """Apply a replication message. Return the change, and a reply if the sender expects one.
 
-    Raises RecordError, and what ``ReplicationMessages.read_message`` and ``write_message`` raise.
+    Raises RecordError. Errors of ``ReplicationMessages.read_message`` and ``write_message`` pass through.
     """
     key, now = module.vault.open_record(request.record), module.clock.now()
     module.executor.require_newest(key.metadata, now)
@@ -66,8 +69,12 @@ def apply_replication(module: SecurityModule, request: messages.ApplyReplication
         request.replication_message, key.metadata.region
     ) as replication_message:
         contents = replication_message.contents
+        # Stops the coordinator from applying a message that needs the customer's proof and this region's policies
+        # (M23).
         if contents.request:
-            raise RecordError("the replication message answers a customer's request and cannot be applied on its own")
+            raise RecordError(
+                "the replication message is part of a customer's request and cannot be applied on its own"
+            )
         change = replication.applied(module.vault, key, contents, replication_message.material, now)
     if change is not None:
         key = module.vault.open_record(merged(request.record, change.keys[0]))
@@ -91,15 +98,17 @@ def _has_pending_replication(module: SecurityModule, head: bytes) -> bool:
 
 
 def sign_receipt(module: SecurityModule, request: messages.SignReceipt) -> messages.ReceiptSigned:
-    """Return the body of a shredding receipt as this member sees it, and its signature.
+    """Return the body of a shredding receipt according to this member, and the member's signature.
 
-    Raises UnknownOperator, NotPermitted or SignatureError if the caller is not allowed to ask; RecordError if the
-    record does not decrypt or is outdated; NotShredded if the key is not marked, or a former root secret may still
-    exist.
+    Raises UnknownOperator, NotPermitted or SignatureError if the caller may not request receipts. Raises RecordError if
+    the record does not decrypt or is outdated. Raises NotShredded if the key is not marked for shredding, or if a
+    previous root secret may still exist.
     """
     current, identity = module.membership.current, module.identity
+    # Control messages are not authenticated, so this stops anyone who can merely connect from getting receipts.
     operator = current.state.governor_or_carrier(OperatorId(request.operator), "the caller")
     verify_sshsig(operator.public, NAMESPACE, sha256(request.head), request.signature)
+    # A receipt must not claim destruction while an escrow can still open an old copy of the module's file.
     module.require_erasure_complete()
     key = module.vault.open_record(KeyRecord(request.head, request.tokens, {}))
     module.executor.require_newest(key.metadata, module.clock.now())  # a replica may exist again since it was deleted
@@ -110,9 +119,9 @@ def sign_receipt(module: SecurityModule, request: messages.SignReceipt) -> messa
 def report_bound_keys(
     module: SecurityModule, keys: Iterable[tuple[key_store_requests.KeyBinding, bytes]], now: int
 ) -> bytes:
-    """Return a signed message that tells the key store service what became of these keys.
+    """Return a signed message that reports the status of these keys to the key store service.
 
-    Keys whose metadata record does not decrypt, or belongs to another key, are left out.
+    A key is omitted if its metadata record does not decrypt or belongs to another key.
     """
     fates = [(binding, _fate(module, binding, head)) for binding, head in keys]
     statuses = tuple(
@@ -136,7 +145,7 @@ def _fate(
 
 
 def rotate_due(module: SecurityModule, heads: tuple[bytes, ...], now: int) -> tuple[Change | None, ...]:
-    """Return a change with a new version for each key that is due; None if it is not due or does not decrypt."""
+    """Return a change with a new version for each key; None for a key that is not due or does not decrypt."""
     return tuple(_rotate(module, head, now) for head in heads)
 
 
@@ -145,7 +154,8 @@ def _rotate(module: SecurityModule, head: bytes, now: int) -> Change | None:
     try:
         key = vault.open_record(KeyRecord(head, {}, {}))
         change = next_version(vault, key, now)
-        module.executor.require_newest(key.metadata, now)  # only for due keys: a sweep of all would evict those in use
+        # Check only due keys: a sweep over all keys would evict those in use from the rollback guard.
+        module.executor.require_newest(key.metadata, now)
     except (RotationNotDue, RecordError):
         return None
     module.event_log.event(
@@ -155,9 +165,9 @@ def _rotate(module: SecurityModule, head: bytes, now: int) -> Change | None:
 
 
 def attest_due(module: SecurityModule, head: bytes, now: int) -> bytes:
-    """Return a signed statement that the key or some of its material is due to end.
+    """Return a signed statement that the key is due for deletion or shredding, or that its material has expired.
 
-    Empty if nothing is due, or the record does not decrypt or is outdated.
+    The result is empty if nothing is due, or if the record does not decrypt or is outdated.
     """
     identity = module.identity
     domain = module.membership.current.state.domain
@@ -171,13 +181,14 @@ def attest_due(module: SecurityModule, head: bytes, now: int) -> bytes:
 
 
 def end_due(module: SecurityModule, request: messages.EndDue, now: int) -> Change:
-    """Return the change that ends a key or its expired material.
+    """Return the change that deletes or shreds a due key, or removes its expired material.
 
-    Raises EndNotDue; NotAgreed without the statement of another member; RecordError if the record does not decrypt, is
-    outdated or incomplete; FormatError, SignatureError, NoDomain.
+    Raises EndNotDue; NotAgreed if the statement of another member is missing; RecordError if the record does not
+    decrypt, or is outdated or incomplete; and FormatError, SignatureError or NoDomain.
     """
     key = module.vault.open_record(KeyRecord(request.head, {}, request.attachments))
     state = module.membership.current.state
+    # A second member must agree, so that one module with a wrong clock cannot destroy a key early (L21).
     moment = ending.agreed_due_date(state, key, request.statement, module.identity.id, now)
     module.executor.require_newest(key.metadata, now)
     change = ending.end_change(module.vault, key, moment, now)

@@ -1,6 +1,6 @@
-"""Signs requests to custom key stores and verifies the answers.
+"""Signs requests to custom key stores, and verifies the responses.
 
-Accepts answers only of key store services whose public keys are in the module's own configuration.
+A response is accepted only from a key store service whose public key is in the module's own configuration.
 """
 
 from collections.abc import Iterator, Sequence
@@ -15,7 +15,7 @@ from keystead.primitives.signatures import IdentityKey
 
 
 class SignedKeyStoreRequests(KeyStores):
-    """Stateless: any member can verify the answer to another member's request."""
+    """Implements ``KeyStores`` without state: any member can verify the response to another member's request."""
 
     def __init__(self, module: ModuleId, signing: IdentityKey, services: Sequence[OperatorPublic]) -> None:
         """Sign as this module, and trust these key store services."""
@@ -24,7 +24,11 @@ class SignedKeyStoreRequests(KeyStores):
         self._services = tuple(service.ed25519 for service in services)
 
     def response_to(self, context: KeyStoreContext, action: KeyStoreAction) -> KeyStoreResult:
-        """Return what a key store did for this very request; raises KeyStoreRequired, ServiceError, Refusal."""
+        """Return the key store's result for this action of the current request.
+
+        Raises KeyStoreRequired, with a signed key store request, if there is no response yet. Also raises ServiceError
+        and Refusal.
+        """
         for request, answer in self._responses(context):
             if (request.task, request.resource) == (action.task, action.resource):
                 if answer.code:
@@ -39,9 +43,12 @@ class SignedKeyStoreRequests(KeyStores):
     ) -> Iterator[tuple[key_store_requests.KeyStoreRequest, key_store_requests.KeyStoreResponse]]:
         members = active_members(context.domain)
         for encoded in context.answers:
+            # The front end (T3) delivers the responses. The signatures stop it from forging or altering one (M21).
             request, answer = key_store_requests.verified_response(encoded, self._services, members, context.now)
+            # Stops the front end from reusing a response for another request, for example after the key store has
+            # revoked access.
             if request.proof != context.claims.id:
-                raise ProofReplayed("the key store's answer belongs to another request")
+                raise ProofReplayed("the key store's response belongs to another request")
             yield request, answer
 
     def _request(self, context: KeyStoreContext, action: KeyStoreAction) -> key_store_requests.KeyStoreRequest:

@@ -1,4 +1,4 @@
-"""Composes one running security module; all its connections share it."""
+"""Wires together the parts of one running security module. All connections share this instance."""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -37,7 +37,7 @@ from keystead.services.security_module.vault.vault import DomainVault
 
 
 class TrustAnchors(msgspec.Struct, frozen=True, kw_only=True):
-    """What the module trusts beyond its domain. Only its own configuration can add to it."""
+    """The parties outside its domain that the module trusts. Only its own configuration can add to them."""
 
     attestation: Attestation = NoTrustedRoots()
     """Verifies the attestation documents of recipients."""
@@ -51,18 +51,18 @@ NO_TRUST_ANCHORS: Final = TrustAnchors()
 
 
 class Host(msgspec.Struct, frozen=True):
-    """What the module uses of its host."""
+    """The services of the operating system that the module uses."""
 
     clock: Clock
     randomness: Randomness
     log: AppendOnlyLog
     """Storage of the audit trail."""
     halt: Callable[[], None]
-    """Ends the process. Called after a failed write, when the module cannot know what is durable."""
+    """Ends the process. Called after a failed write, when the module cannot know what has reached the disk."""
 
 
 class SecurityModule:
-    """Holds the domain keys of the installed domain and everything that works with them. Owned by the event loop."""
+    """The domain keys of the installed domain, and the components that use them. Owned by the event loop."""
 
     def __init__(
         self,
@@ -73,7 +73,7 @@ class SecurityModule:
         rsa_keys: RsaKeys | None = None,
         trust_anchors: TrustAnchors = NO_TRUST_ANCHORS,
     ) -> None:
-        """Compose the module. Call ``resume`` next, to install the domain that was installed before a restart."""
+        """Construct the components. Call ``resume`` next, to install the domain that is stored on disk."""
         self._state_store = state_store
         self.clock = host.clock
         self.randomness = randomness = host.randomness
@@ -102,15 +102,15 @@ class SecurityModule:
         self.operators: dict[OperatorId, bytes] = {}
         """Ed25519 public keys of the installed operators."""
         self.serving: frozenset[OperatorId] = frozenset()
-        """Operators with the permission to serve."""
+        """Operators with the SERVE permission, which may submit customers' requests."""
         self.carrying: frozenset[OperatorId] = frozenset()
-        """Operators with the permission to carry."""
+        """Operators with the CARRY permission, which may have records rewrapped."""
         self.client_levels: dict[ModuleEnd, tuple[OperatorId, int]] = {}
         """The operator of each attached connection, and the newest format level that its process reads."""
         self._is_serving_member = False
         """Whether the module is an active member and holds domain keys."""
         self.device_problem = ""
-        """Why the domain keys in the module's device cannot be used at present; empty if they can."""
+        """Why the domain keys in the module's device are currently unusable; empty if they are usable."""
         self.trail_signed = 0
         """When the audit trail was last signed to its end, in milliseconds since the Unix epoch; 0 if not yet."""
         self.membership = Membership(state_store, pin, randomness, self._use_domain)
@@ -130,13 +130,13 @@ class SecurityModule:
         return PERMITS.encode(Permit(self.identity.id, expires, page), self.identity.signing.sign_ed25519)
 
     def device_failed(self, reason: str) -> None:
-        """Leave the service until the device answers again, if the domain keys are there."""
+        """Take the module out of service until its device responds again, if the device holds the domain keys."""
         if self.identity.device is not None:
             self.device_problem = reason
             self.event_log.rarely("device failed", reason=reason)
 
     def try_device(self) -> None:
-        """Return to the service if the device answers again."""
+        """Put the module back in service if its device responds again."""
         if self.device_problem and not self.membership.blank:
             with suppress(Refusal):
                 for key in self.membership.current.keys.values():
@@ -207,6 +207,8 @@ class SecurityModule:
     def _use_domain(self, current: InstalledDomain) -> None:
         state = current.state
         serving = self._is_serving_member = self.identity.id in state.active and bool(current.keys)
+        # A removed member stops using the domain keys at once, and cached keys and sessions of the old state are
+        # dropped.
         self.domain_keys.hold(current.keys if serving else {}, state.newest if serving else None, state.retired)
         self.vault.forget()
         self.hsm_keys.use_members([member.id for member in state.members if member.device_key])

@@ -1,6 +1,6 @@
-"""What a security module reports at its monitoring socket.
+"""The health and metrics that a security module reports on its monitoring socket.
 
-Whoever may connect learns how often each operation is used, but not by whom or with which key.
+Anyone who may connect learns how often each operation is used, but not by whom or with which key.
 """
 
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""Gives the module's audit trail to the archiver, and to the event reader (``spec/event-lookup.md``)."""
+"""Serves the module's audit trail to the archiver and to the event reader (``spec/event-lookup.md``)."""
 
 from collections.abc import Callable
 
@@ -12,7 +12,7 @@ from keystead.transport.offered_trail import ArchiverConnection, Terms
 
 
 class TrailConnection(ArchiverConnection):
-    """Also answers what the event reader asks."""
+    """An archiver's connection that also handles the requests of the event reader."""
 
     def __init__(
         self,
@@ -23,7 +23,7 @@ class TrailConnection(ArchiverConnection):
         refused: Callable[[Refusal], object],
         removed: Callable[[int], object],
     ) -> None:
-        """Take the module, and what every archiver's connection takes."""
+        """Serve the audit trail of ``module``. The other arguments are those of the base class."""
         super().__init__(trail, clock, terms, refused, removed)
         self._module = module
 
@@ -44,8 +44,9 @@ class TrailConnection(ArchiverConnection):
         return archiving.WrittenContent(module.identity.id, first, newest, content)
 
     def _end_of(self, account: str) -> bytes:
-        """Sign where the trail ends for an account."""
+        """Sign where an account's events end, so that front ends notice if an event reader (T18) omits some (M43)."""
         module = self._module
-        end = module.trail.end_of(account)  # before the next, which it can change
+        # Find the end first: doing so can update ``accounts_since``.
+        end = module.trail.end_of(account)
         stated = AccountStatement(module.identity.id, module.clock.now(), account, end, module.trail.accounts_since)
         return STATEMENTS.encode(stated, module.identity.signing.sign_ed25519)

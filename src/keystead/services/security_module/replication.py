@@ -1,7 +1,7 @@
 """Writes and verifies replication messages between the domains of different regions (``spec/multi-region.md``).
 
-A module exchanges keys only with domains that its own configuration pins. The processes that carry messages are not
-trusted: key material is sealed to the members of the receiving domain.
+A module exchanges keys only with domains that its own configuration pins. The processes that deliver the messages are
+not trusted: each message is signed, and key material is sealed to the members of the receiving domain (M23).
 """
 
 from collections.abc import Callable, Mapping
@@ -32,13 +32,13 @@ class Partners(Protocol):
 
 
 class NoPartners:
-    """For a module without other regions."""
+    """The ``Partners`` of a module that has no other regions."""
 
-    def state(self, region: Region) -> DomainState | None:  # noqa: ARG002, as the port says
+    def state(self, region: Region) -> DomainState | None:  # noqa: ARG002, required by the protocol
         """Return None."""
         return None
 
-    def excludes(self, region: Region) -> bool:  # noqa: ARG002, as the port says
+    def excludes(self, region: Region) -> bool:  # noqa: ARG002, required by the protocol
         """Return False: no configuration is loaded."""
         return False
 
@@ -102,16 +102,21 @@ class ReplicationMessages:
             return replication_messages.sign_message(contents, material, members, identity.signing)
 
     def read_contents(self, message: bytes, region: Region) -> Contents:
-        """Return the contents of a verified message for this region; raises what ``Replication.read_contents`` does."""
+        """Verify a message for this region, and return its contents. Raises as ``Replication.read_contents`` does."""
         return self._verified(message, region)[1]
 
     def read_message(self, message: bytes, region: Region) -> ReadMessage:
-        """Return a verified message for this region; raises what ``Replication.read_message`` raises."""
+        """Verify a message for this region, and decrypt its key material.
+
+        Raises as ``Replication.read_message`` does.
+        """
         decoded, contents = self._verified(message, region)
         return ReadMessage(contents, self._material(decoded, contents))
 
     def _verified(self, message: bytes, region: Region) -> tuple[ReplicationMessage, Contents]:
         named = replication_messages.CONTENTS_CODEC.decode(replication_messages.CODEC.decode(message).contents)
+        # The unverified sender only selects the pinned domain to verify against. The check stops forged messages, and
+        # messages that are redirected from another region.
         return replication_messages.verify_message(message, self._address(region), self._partner(named.sender.region))
 
     def _material(self, message: ReplicationMessage, contents: Contents) -> Mapping[int, Material]:
@@ -127,12 +132,16 @@ class ReplicationMessages:
 
     def _partner(self, region: Region) -> DomainState:
         partner = self._partners.state(region)
+        # Stops a front end or the coordinator from having key material sealed to a domain of their own.
         if partner is None:
             raise NotPinned("the module's configuration pins no domain for that region")
         return partner
 
     def _require_attributes(self, partner: DomainState, region: Region) -> None:
-        """Refuse a new replica where modules may lack what this domain demands of its own."""
+        """Reject a new replica in a region that requires fewer module attributes than this one.
+
+        Otherwise replication would let a caller move a key out of the placement that this domain guarantees (M38).
+        """
         demanded = () if self._domain is None else self._domain.placement.of_modules
         lacking = sorted(set(demanded).difference(partner.placement.of_modules))
         if lacking:
@@ -143,7 +152,7 @@ class ReplicationMessages:
 
     def _address(self, region: Region) -> Address:
         if self._domain is None:
-            raise NoDomain("the module holds no domain yet")
+            raise NoDomain("the module has not joined a domain yet")
         return Address(region, self._domain.domain)
 
 

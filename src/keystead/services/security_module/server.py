@@ -1,6 +1,7 @@
-"""The module's side of a connection: decrypts frames, checks permissions, and dispatches (``spec/module-session.md``).
+"""The module's side of a connection (``spec/module-session.md``).
 
-A refused frame or a malformed message closes the connection. A refused control message does not.
+All frames and control messages enter the module here. This file decrypts frames, checks the sender's permission, and
+dispatches. A rejected frame or a malformed message closes the connection. A rejected control message does not.
 """
 
 from keystead.core.ports import Buffer, Channel, ChannelHandler
@@ -50,6 +51,7 @@ class ModuleHandler(ChannelHandler):
             channel.close()
             self._module.halt()
         finally:
+            # No customer's key outlives the message, which limits what a later memory dump can reveal.
             self._module.vault.discard_prepared_keys()
 
     def closed(self) -> None:
@@ -76,11 +78,13 @@ class ModuleHandler(ChannelHandler):
         module.require_service()
         kind = content_kind(content)
         if kind == WORK:
+            # Stops any other operator with a session, such as the coordinator or a link, from submitting requests.
             if operator not in module.serving:
                 raise NotPermitted("the operator lacks the permission to serve")
             return module.executor.work(content, operator, now)
         if kind not in {RESEAL, USAGE}:
             raise FormatError("content of an unknown kind")
+        # Stops a front end (T3) from rewrapping an old record, which would let a shredded key survive a rotation (L8).
         if operator not in module.carrying:
             raise MayNotRewrap("the operator lacks the permission to carry")
         return module.rewrapping.work(content, module.executor.served) if kind == RESEAL else module.usages(content)

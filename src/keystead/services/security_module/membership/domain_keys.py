@@ -1,4 +1,4 @@
-"""The domain keys in memory, and sealing and opening under them. Callers decide who may use the result."""
+"""Holds the domain keys in memory, and seals and opens data under them. Callers must authorize each use."""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -23,9 +23,9 @@ class DomainKeys:
         self._newest: DomainKeyId | None = None
         self._ready: dict[DomainKeyId, Key] = {}
         self.operations: Counter[DomainKeyId] = Counter()
-        """Number of seals and opens under each domain key since the start."""
+        """Number of seal and open operations under each domain key since the process started."""
         self.refusals: dict[DomainKeyId, int] = {}
-        """Number of refused opens under each domain key since it was retired here."""
+        """Number of rejected attempts to open data under each domain key since this module retired it."""
 
     @property
     def newest(self) -> DomainKeyId:
@@ -37,9 +37,9 @@ class DomainKeys:
     def hold(
         self, keys: Mapping[DomainKeyId, HeldKey], newest: DomainKeyId | None, retired: AbstractSet[DomainKeyId]
     ) -> None:
-        """Replace the domain keys. Does not copy them: the caller wipes them after the next replacement.
+        """Replace the domain keys. Retired keys are rejected from now on.
 
-        Retired keys are refused from now on.
+        The keys are not copied: the caller wipes them after the next replacement.
         """
         self._keys = {key: secret for key, secret in keys.items() if key not in retired}
         self._newest = newest
@@ -47,7 +47,7 @@ class DomainKeys:
         self._ready.clear()
 
     def discard_prepared_keys(self) -> None:
-        """Drop the prepared keys, at the end of each message."""
+        """Discard the prepared keys. Called at the end of each message."""
         self._ready.clear()
 
     def ready(self, domain_key: DomainKeyId) -> Key:
@@ -68,6 +68,7 @@ class DomainKeys:
         """Return the newest domain key's id, and the content sealed under it; raises NoDomain."""
         newest = self.newest
         nonce = self._randomness.token(NONCE)
+        # The label and associated data stop the repository (T6) from passing one sealed object off as another (M9).
         aad = header(sealed_class, newest) + binding
         sealed = seal(self.ready(newest), sealed_class.label, nonce, content, aad)
         return newest, Envelope(sealed_class, newest, nonce, sealed).encode()

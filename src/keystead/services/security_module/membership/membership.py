@@ -1,7 +1,19 @@
-"""Installs domain tokens.
+"""Verifies and installs domain tokens.
 
-A module follows one chain of tokens from the genesis that its configuration pins. It verifies each token against the
-installed one, writes it to disk before it uses it, and never goes back. After a restart it verifies everything again.
+A module follows a single chain of tokens, starting at the genesis that its configuration pins. The coordinator delivers
+the tokens but is not trusted. A change of the domain takes these steps:
+
+1. ``propose``: one member turns a change request that a quorum has signed into the next token.
+2. ``promise``: each required member verifies the token, and durably promises to install no other successor.
+3. ``ingest``: each module installs the token once it sees all required promises. Two tokens of the same version cannot
+   both collect these, so the chain cannot fork.
+4. ``export_random_key`` and ``import_random_key``: a new member gets the domain keys only now, from a member that has
+   them. A token that is never installed therefore gives it nothing.
+
+If a promised token cannot be installed, a quorum can abandon it, and the members ``release`` their promises.
+
+The module writes each token to disk before it uses it, and never returns to an earlier version. After a restart, it
+verifies the stored token in the same way as a new one.
 """
 
 from collections.abc import Callable, Mapping
@@ -34,12 +46,9 @@ from keystead.services.security_module.state.store import DomainKeyRetirement, M
 
 
 class Membership:
-    """The domain token that this module has installed. Holds its domain keys. Owned by the event loop.
+    """The domain token that this module has installed, and its domain keys. Owned by the event loop.
 
-    A module joins a domain by ``adopt``. Then one member makes each new token (``propose``), the required members
-    promise it (``promise``), and every module installs it (``ingest``). A new module gets the domain keys last: a
-    member that has them calls ``export_random_key``, and the new one ``import_random_key``. To abandon a promised
-    token, members call ``release``.
+    A module joins a domain by calling ``adopt_genesis``.
     """
 
     def __init__(
@@ -51,7 +60,7 @@ class Membership:
     ) -> None:
         """Start without a domain.
 
-        ``pin`` returns the domain id that the configuration allows now. ``on_install`` is called with every newly
+        ``pin`` returns the domain id that the configuration currently allows. ``on_install`` is called with every newly
         installed domain.
         """
         self._state_store = state_store
@@ -62,7 +71,7 @@ class Membership:
 
     @property
     def blank(self) -> bool:
-        """Whether the module belongs to no domain yet."""
+        """Whether the module has not joined a domain yet."""
         return self._current is None
 
     @property
@@ -78,7 +87,7 @@ class Membership:
 
     @property
     def promised_token(self) -> bytes:
-        """The token that this module promised last, or has installed; raises NoDomain, PromiseMissing."""
+        """The token that this module has promised, or else the installed one; raises NoDomain, PromiseMissing."""
         record = self._require_domain()[0]
         token = record.promised_token or record.token
         if not token:
@@ -86,7 +95,7 @@ class Membership:
         return token
 
     def resume(self) -> None:
-        """Verify and install what was installed before a restart; raises OperatorError if it does not verify."""
+        """Verify and install the stored token after a restart; raises OperatorError if it does not verify."""
         record = self._state_store.record
         if record is None:
             return
@@ -129,7 +138,10 @@ class Membership:
         return self._install(tokens.InstalledDomain(state, state.domain_id, {}))
 
     def propose(self, approved: bytes, now: int) -> bytes:
-        """Return the token for an approved change request; raises what ``issue`` raises. Changes nothing."""
+        """Build the token for an approved change request, without changing any state.
+
+        Raises as ``issue_token`` does.
+        """
         record, current = self._require_domain()
         self._require_listed(current.state)
         self._show_device(record)
@@ -140,7 +152,7 @@ class Membership:
     def promise(self, token: bytes, abandonment_proof: AbandonmentProof | None, now: int) -> bytes:
         """Return the signed promise to install this token and no other.
 
-        It is durable before it is returned. Raises what ``make_promise`` raises.
+        The promise is on disk before it is returned. Errors of ``make_promise`` pass through.
         """
         record, current = self._require_domain()
         token = rebuild_token(current.state, current.hash, token)
@@ -151,7 +163,7 @@ class Membership:
     def release(self, approved: bytes, now: int) -> bytes:
         """Return the signed release of a token that a quorum abandons.
 
-        It is durable before it is returned. Raises what ``make_release`` raises.
+        The release is on disk before it is returned. Errors of ``make_release`` pass through.
         """
         record, current = self._require_domain()
         updated, signed = make_release(self._state_store, record, current, approved, now)
@@ -161,7 +173,7 @@ class Membership:
     def offer(self, dropping: bytes) -> bytes:
         """Return the module's signed offer of its next sealing key.
 
-        The private key is durable before it is returned. Raises what ``make_offer`` raises.
+        The private key is on disk before the offer is returned. Errors of ``make_offer`` pass through.
         """
         record, current = self._require_domain()
         updated, key = make_offer(self._state_store, record, current, dropping, self._randomness)
@@ -172,15 +184,16 @@ class Membership:
     def ingest(self, token: bytes, promises: tuple[bytes, ...], statement: bytes, now: int) -> tokens.InstalledDomain:
         """Verify and install a token that every required member has promised; return the installed domain.
 
-        If the token is sealed to the key that this module offered, the former sealing key is destroyed. Raises
-        PromiseBroken, and what ``succession.accept``, ``require_promises``, ``require_may_ingest`` and
-        ``open_domain_keys`` raise. Then nothing is changed.
+        If the token is sealed to the key that this module offered, the previous sealing key is destroyed. Raises
+        PromiseBroken. Errors of ``succession.verify_successor``, ``require_promises``, ``require_may_ingest`` and
+        ``open_domain_keys`` pass through. After an error, nothing has changed.
         """
         record, current = self._require_domain()
         token = rebuild_token(current.state, current.hash, token)
         if domain_token.token_hash(token) == current.hash:
             return current
         successor = succession.accept(current.state, current.hash, token, None)
+        # Stops the coordinator (T5) from forking the domain by installing another token than the promised one (M14).
         if self._state_store.identity.id in required_promisers(current.state, successor):
             require_promised(record, successor)
         require_may_ingest(record, current, successor, statement)
@@ -204,10 +217,11 @@ class Membership:
     def export_random_key(self, statement: bytes) -> bytes:
         """Return the installed token's random key, sealed to a member that has installed the same token.
 
-        Raises what ``verify_installation_statement`` and ``hand_over`` raise; NotAMember if this module does not have
-        the random key.
+        Raises NotAMember if this module does not have the random key. Errors of ``verify_installation_statement`` and
+        ``hand_over_package`` pass through.
         """
         record, current = self._require_domain()
+        # Only a listed member that has installed this token gets the keys, so an abandoned token leaks none (ADR 0025).
         member = release.verify_installation_statement(current.state, current.hash, statement)
         body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(record.token).body)
         identity = self._state_store.identity
@@ -218,7 +232,8 @@ class Membership:
     def import_random_key(self, imported_random_key: bytes) -> tokens.InstalledDomain:
         """Install the domain keys that another member handed over; return the installed domain.
 
-        Raises NotAMember if this module is not a member, and what ``open_domain_keys`` raises. Then nothing is changed.
+        Raises NotAMember if this module is not a member. Errors of ``open_domain_keys`` pass through. After an error,
+        nothing has changed.
         """
         record, current = self._require_domain()
         self._require_listed(current.state)
@@ -237,15 +252,16 @@ class Membership:
         )
 
     def attest_destruction(self) -> bytes:
-        """Return a signed statement that this module's former sealing keys are destroyed.
+        """Return a signed statement that this module's previous sealing keys are destroyed.
 
-        A module that was removed from the domain destroys its current one first. Raises StillMember for an active
-        member, which destroys its key when it installs a token; NotShredded while another module may still hold a root
-        secret that opens an old copy of the key.
+        A module that was removed from the domain destroys its current sealing key first. Raises StillMember for an
+        active member, which destroys its key when it installs a token. Raises NotShredded while another module may
+        still hold a root secret that opens an old copy of the key.
         """
         record, current = self._require_domain()
         state, identity = current.state, self._state_store.identity
         member = state.member(identity.id)
+        # The message is not authenticated, so it must never make an active member destroy the key that it still needs.
         if member is not None and member.role is MemberRole.ACTIVE:
             raise errors.StillMember(
                 "an active member destroys its former sealing key when it installs the token with the new one"
@@ -258,10 +274,11 @@ class Membership:
         return holders.CODEC.encode(holders.sign_attestation(state.domain, state.version, identity.signing))
 
     def _verified(self, record: MembershipRecord, key: RecipientKey | None) -> tokens.InstalledDomain:
-        """Verify a stored membership and return the domain that it leads to. New tokens take the same path."""
+        """Verify a membership record, and return its domain. Stored tokens and new tokens both go through here."""
         first = genesis.verify_genesis(record.genesis)
         if record.predecessor is None:
             return tokens.InstalledDomain(first, first.domain_id, {})
+        # Rejects a stored record that combines this genesis with the chain of another domain.
         if record.predecessor.domain != first.domain:
             raise errors.WrongDomain("the token's predecessor is of another domain than the genesis")
         successor = succession.accept(record.predecessor, record.predecessor_hash, record.token, None)
@@ -280,7 +297,7 @@ class Membership:
         return tokens.open_domain_keys(successor, identity.id, key, imported_random_key, identity.device)
 
     def _show_device(self, record: MembershipRecord) -> None:
-        """Show the installed token to the device that has the domain keys: it gives them to this domain's members."""
+        """Send the installed token to the module's device, which wraps keys only for the members that it lists."""
         device = self._state_store.identity.device
         if device is not None and record.token:
             device.follow(record.token, record.promises)
@@ -298,18 +315,20 @@ class Membership:
 
     def _require_domain(self) -> tuple[MembershipRecord, tokens.InstalledDomain]:
         if self._current is None or self._state_store.record is None:
-            raise errors.NoDomain("the module holds no domain yet")
+            raise errors.NoDomain("the module has not joined a domain yet")
         return self._state_store.record, self._current
 
     def _require_pinned(self, domain: DomainId) -> None:
+        # Stops anyone who can connect from enrolling a blank module in a domain of their own (M13).
         if self._pin() != domain:
             raise errors.NotPinned("the module's configuration does not pin this domain")
 
     def _require_listed(self, state: DomainState) -> None:
         identity = self._state_store.identity
         member = state.member(identity.id)
+        # Stops an attacker from listing this module's id with a sealing key of their own, and so receiving its keys.
         if member is None or member.sealing != identity.published(identity.sealing):
-            raise errors.NotAMember("the domain does not list the module with its present keys")
+            raise errors.NotAMember("the domain does not list the module with its current keys")
 
 
 def _retirements(record: MembershipRecord, state: DomainState, now: int) -> tuple[DomainKeyRetirement, ...]:

@@ -1,6 +1,11 @@
 """Decides what a module may promise, release and offer, so that a domain never gets two successors of one state.
 
-Functions return the record that must be durable before the signed statement leaves the module.
+A *promise* binds the module to one successor of the installed token. It ends when a token is installed, or when the
+module sees proof that the promised token is abandoned. A *release* is the module's contribution to such a proof. An
+*offer* announces the sealing key that the module will use from the next token on.
+
+These functions write nothing. Each returns an updated record, which the caller must store before the signed statement
+leaves the module. Otherwise a crash could make the module forget a statement and sign a conflicting one.
 """
 
 from collections.abc import Iterable
@@ -32,18 +37,18 @@ def make_promise(
     abandonment_proof: AbandonmentProof | None,
     now: int,
 ) -> tuple[MembershipRecord, bytes]:
-    """Return the promise to install this token; the earlier one if this token was promised before.
+    """Return the updated record and the promise to install this token. A repeated call returns the same promise.
 
-    Raises PromiseBroken if the module promised another token and ``abandonment_proof`` does not show that it is
-    abandoned; Abandoned if this token is; NotAMember, TooEarly, OfferMissing, and what ``succession.accept`` and
-    ``open_domain_keys`` raise. A module opens the token before it promises: a promise that it cannot keep would block
-    the domain for good.
+    Raises PromiseBroken if the module has promised another token that ``abandonment_proof`` does not prove abandoned,
+    and Abandoned if this token is abandoned. Also raises NotAMember, TooEarly and OfferMissing. Errors of
+    ``succession.verify_successor`` and ``open_domain_keys`` pass through.
     """
     token_hash = domain_token.token_hash(token)
     if token_hash == current.hash:
         return record, _own_promise(state_store, record)
     if promised_successor(record) == token_hash:
         return record, record.promised
+    # Stops the coordinator (T5) from reviving a token that a quorum has abandoned.
     _refuse_abandoned(record, token_hash)
     record = _without_abandoned_promise(record, current, abandonment_proof)
     successor = succession.accept(current.state, current.hash, token, now)
@@ -51,6 +56,7 @@ def make_promise(
     if identity.id not in required_promisers(current.state, successor):
         raise NotAMember("the token does not need this module's promise")
     _require_retired(record, current, successor, now)
+    # Stops a faulty proposer from blocking the domain forever with a token that this module could not install.
     _require_openable(state_store, successor)
     signed = promise.sign_promise(current.state.domain, current.hash, token_hash, identity.id, identity.signing)
     encoded = promise.CODEC.encode(signed)
@@ -65,7 +71,10 @@ def promised_successor(record: MembershipRecord) -> bytes | None:
 def make_release(
     state_store: StateStore, record: MembershipRecord, current: InstalledDomain, approved: bytes, now: int
 ) -> tuple[MembershipRecord, bytes]:
-    """Return the release of the token that a quorum asks to abandon; raises what ``release.abandonment`` raises."""
+    """Return the updated record and the release of the token that a quorum abandons.
+
+    Errors of ``release.verify_abandonment_request`` pass through.
+    """
     abandonment = release.approved_abandonment(current.state, current.hash, approved, now)
     for encoded in record.releases:
         if release.CODEC.decode(encoded).abandonment == abandonment:
@@ -87,8 +96,8 @@ def make_offer(
 ) -> tuple[MembershipRecord, RecipientKey | None]:
     """Return the record with an offer of a sealing key, and the private key if a new one was generated.
 
-    ``dropping`` is the domain key that the next token drops; empty if it drops none. Raises NotAMember; PromiseBroken
-    if a token that is sealed to an earlier offer may still be installed.
+    ``dropping`` is the domain key that the next token drops, or empty if it drops none. Raises NotAMember. Raises
+    PromiseBroken if a token that is sealed to an earlier offer may still be installed.
     """
     identity = state_store.identity
     member = current.state.member(identity.id)
@@ -98,7 +107,9 @@ def make_offer(
     if earlier is not None:
         if earlier.dropping == dropping:
             return record, None
-        if record.promised or member.role is MemberRole.RECOVERY:  # which installs tokens without a promise
+        # A new offer overwrites the private key of the earlier one. Stop an unauthenticated caller from destroying
+        # a key that a pending token needs. A recovery member installs tokens without promising them.
+        if record.promised or member.role is MemberRole.RECOVERY:
             raise PromiseBroken("the module offered a key for another change that may still be installed")
     key = RecipientKey.generate(randomness)
     number = record.offers + 1
@@ -121,7 +132,8 @@ def require_may_ingest(
     """Raise unless this module's earlier statements allow it to install the token.
 
     A released token may be installed only if a member that had to promise it has installed it, which proves that it was
-    not abandoned. Raises Abandoned, SignatureError, FormatError.
+    not abandoned. This stops the coordinator (T5) from installing both an abandoned token and its replacement. Raises
+    Abandoned, SignatureError, FormatError.
     """
     if successor.hash in record.abandoned:
         raise Abandoned("the module has proof that the token is abandoned")
@@ -173,13 +185,14 @@ def _released(record: MembershipRecord, token_hash: bytes) -> list[Release]:
 def _without_abandoned_promise(
     record: MembershipRecord, current: InstalledDomain, abandonment_proof: AbandonmentProof | None
 ) -> MembershipRecord:
-    """Return the record without the promise of an abandoned token; raises PromiseBroken."""
+    """Remove the promise of an abandoned token from the record; raises PromiseBroken if another promise remains."""
     before = promised_successor(record)
     if abandonment_proof is not None:
         abandoned = require_abandoned(current.state, current.hash, abandonment_proof)
         record = _replace(record, abandoned=tuple(sorted({*record.abandoned, abandoned})))
         if before == abandoned:
             return _replace(record, promised=b"", promised_token=b"")
+    # One promise per predecessor: this is what stops the coordinator (T5) from forking the domain (M14).
     if before is not None:
         raise PromiseBroken("the module has promised to install another token")
     return record
@@ -190,6 +203,8 @@ def _require_retired(record: MembershipRecord, current: InstalledDomain, success
     if not isinstance(change, DropDomainKey):
         return
     since = next((retirement.since for retirement in record.retired if retirement.key == change.key), None)
+    # Dropping a domain key is irreversible. The module times the waiting period by its own clock, so that no request
+    # can shorten it.
     if since is None or now - since < current.state.parameters.retirement:
         raise TooEarly("the domain key has not been retired here for the time that the domain requires")
 

@@ -1,7 +1,15 @@
 """Issues domain tokens, and opens the domain keys in them (``spec/domain-token.md``).
 
-Domain keys are sealed under the token's random key, which is sealed to each member. A member with its domain keys in a
-device gets them wrapped for that device instead, and only the random key's MAC key.
+Each token has a fresh *random key*, and carries the domain keys in two layers::
+
+    member's sealing key --opens--> package (the random key) --opens--> domain keys
+
+A MAC key derived from the random key authenticates the token's body, which shows that all members received the same
+random key. The domain's state has a commitment to each domain key, which shows that they all received the same domain
+keys.
+
+A member that keeps its domain keys in a device must never see them. Its package therefore has no random key, but only
+the MAC key and the domain keys wrapped for its device.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -50,11 +58,11 @@ def open_domain_keys(
     imported_random_key: bytes = b"",
     device: Device | None = None,
 ) -> Mapping[DomainKeyId, HeldKey]:
-    """Verify a token's MAC and key commitments, and return its domain keys. Changes nothing.
+    """Verify a token's MAC and key commitments, and return its domain keys. Changes no state.
 
-    ``sealing`` is the key that the token is sealed to. ``imported_random_key`` is the package as another member sent
-    it, for a module that the token has none for. ``device`` is where the module has its domain keys, if not in memory.
-    Raises NotAMember without a package, SealError, SignatureError, FormatError, DeviceUnavailable.
+    ``sealing`` is the private key that the token is sealed to. ``imported_random_key`` is a package that another member
+    sent, for a module that has none in the token. ``device`` holds the module's domain keys, if they are not in memory.
+    Raises NotAMember if there is no package; and SealError, SignatureError, FormatError or DeviceUnavailable.
     """
     state = successor.state
     opened: dict[DomainKeyId, HeldKey] = {}
@@ -66,6 +74,7 @@ def open_domain_keys(
             _check_size(package, _MAC_KEY + DEVICE_KEY * len(state.domain_keys))
             mac = Mac(package.view[:_MAC_KEY])
         token = domain_token.CODEC.decode(successor.encoded)
+        # Anyone can seal a package to this module. The MAC rejects one that does not contain this token's random key.
         mac.verify(token.mac, token.body)
         commitments = {entry.id: entry.commitment for entry in state.domain_keys}
         try:
@@ -77,6 +86,7 @@ def open_domain_keys(
                     if device is None
                     else device.unwrap(bytes(package.view[start : start + DEVICE_KEY]), key_id.hex())
                 )
+                # Stops the proposer from replacing an existing domain key, or from giving members different keys.
                 require_equal(commitment(key, state.domain_id, key_id), commitments[sealed.id])
         except BaseException:
             wipe_all(opened.values())
@@ -85,7 +95,7 @@ def open_domain_keys(
 
 
 def wipe_all(keys: Iterable[HeldKey]) -> None:
-    """Wipe domain keys that are not used any more."""
+    """Wipe domain keys that are no longer used."""
     for key in keys:
         key.wipe()
 
@@ -102,7 +112,7 @@ def _check_size(package: Secret, size: int) -> None:
 
 
 def mac_key(random_key: Secret) -> Secret:
-    """Return the key of the MAC over a token's body."""
+    """Derive the key of the MAC over a token's body."""
     key = Secret.blank(_MAC_KEY)
     derive(random_key.view, Label.DOMAIN_TOKEN_MAC, b"", key.view)
     return key
@@ -114,7 +124,7 @@ def _body_mac(key: Secret) -> Mac:
 
 
 def commitment(key: HeldKey, domain: DomainId, key_id: DomainKeyId) -> bytes:
-    """Return the commitment to a domain key. It stands in the domain's state, so all members hold the same key."""
+    """Compute the commitment to a domain key. It is part of the domain's state, so all members hold the same key."""
     out = bytearray(_COMMITMENT)
     derive(usable(key), Label.DOMAIN_KEY_COMMITMENT, domain_token.commitment_context(domain, key_id), out)
     return bytes(out)
@@ -144,12 +154,14 @@ def issue(
     randomness: Randomness,
     now: int,
 ) -> bytes:
-    """Return the domain token for an approved change request. Does not install it.
+    """Build the domain token for an approved change request, without installing it.
 
-    The new token is verified like a received one. Raises what ``succession.approve`` and ``succession.accept`` raise;
-    NotExportable if this module cannot give the domain keys to every recipient, DeviceUnavailable.
+    The new token is verified like a received one. Raises NotExportable if this module cannot give the domain keys to
+    every recipient, and DeviceUnavailable. Errors of ``succession.verify_request`` and ``succession.verify_successor``
+    pass through.
     """
     approved = change_request.APPROVED_CODEC.decode(encoded_request)
+    # Verify the quorum first: otherwise any caller could have the domain keys sealed to a member of their choice.
     request = succession.approve(predecessor, predecessor_hash, approved, now)
     keys = dict(domain_keys)
     commitments = {entry.id: entry.commitment for entry in predecessor.domain_keys}
@@ -195,7 +207,7 @@ def _sealed_keys(
     random_key: Secret,
     randomness: Randomness,
 ) -> tuple[SealedDomainKey, ...]:
-    """Return the domain keys under the random key; without content if every recipient has a device for them."""
+    """Seal the domain keys under the random key. The entries are empty if every recipient uses a device."""
     if all(member.device_key for member in recipients):
         return tuple([SealedDomainKey(entry.id, bytes(NONCE), b"") for entry in state.domain_keys])
     sealed = []
@@ -211,7 +223,7 @@ def _sealed_keys(
 
 
 def hand_over(installed: InstalledDomain, member: Member, package: Secret, identity: ModuleIdentity) -> bytes:
-    """Return the package that an installed token lacks for a new member, made from the module's own ``package``.
+    """Build the package that the installed token lacks for a new member, from this module's own ``package``.
 
     Raises NotExportable, DeviceUnavailable.
     """
@@ -231,7 +243,7 @@ def _sealed_package(
     random_key: Secret | None,
     authenticating: Secret,
 ) -> bytes:
-    """Return what a member needs to open its domain keys, sealed to it."""
+    """Seal to a member the secrets that it needs to open the domain keys."""
     info = domain_token.package_info(state.domain_id, state.version, member.id)
     if not member.device_key:
         if random_key is None:
@@ -245,7 +257,6 @@ def _sealed_package(
 
 
 def _wrapped(key: HeldKey, member: Member, identity: ModuleIdentity) -> bytes:
-    """Return a domain key for a member's device."""
     if isinstance(key, Secret):
         return wrap_for_device(member.device_key, key.view)
     if identity.device is None or not isinstance(key, DeviceKey):
@@ -255,6 +266,6 @@ def _wrapped(key: HeldKey, member: Member, identity: ModuleIdentity) -> bytes:
 
 def _not_exportable() -> NotExportable:
     return NotExportable(
-        "the module's domain keys are in a device, which gives them to other devices alone: "
+        "the module's domain keys are in a device, which exports them only to other devices: "
         "ask a module that has them in memory"
     )

@@ -1,1 +1,1 @@
-"""From a frame to its response: sessions, verification, execution, audit trail."""
+"""The path from a frame of requests to its response: sessions, verification, execution and the audit trail."""

@@ -1,4 +1,4 @@
-"""What the module's audit trail says of the requests of a frame (``spec/audit-trail.md``)."""
+"""Builds the audit records for the requests of a frame (``spec/audit-trail.md``)."""
 
 from collections.abc import Mapping, Sequence
 
@@ -22,11 +22,11 @@ def audit_block(
     batches: Sequence[tuple[ItemWithKeys, tuple[KeyUse, ...]]],
     now: int,
 ) -> UseBlock | None:
-    """Return the block for these requests; None if there is nothing to record.
+    """Return the audit block for these requests; None if there is nothing to record.
 
-    The arguments are the results of the stages for each item, and what became of the items of each batch.
-    Left out are items without a valid proof, and items that the front end submits again: those that need a custom key
-    store first, had outdated records, or came before the module was ready.
+    The first three arguments are the results of the stages, with one entry per request. ``batches`` has the results of
+    the items of each batch. Requests without a valid proof are omitted. So are requests that the front end will
+    resubmit: those that need a custom key store first, had outdated records, or arrived before the module was ready.
     """
     standings: dict[bytes, int] = {}
     callers: list[bytes] = []
@@ -60,21 +60,21 @@ class _KeyIndex:
         self._places: dict[OpenedKey, int] = {}
 
     def place(self, key: OpenedKey) -> int:
-        """Return the index of a key, which is added if it is new."""
+        """Return the index of a key, adding it if it is new."""
         place = self._places.get(key)
         if place is None:
             place = self._places[key] = self.named(key.metadata.arn)
         return place
 
     def named(self, arn: str) -> int:
-        """Return the index of the key with this ARN, which is added if it is new."""
+        """Return the index of the key with this ARN, adding it if it is new."""
         return self.arns.setdefault(arn, len(self.arns))
 
 
 def _requested(
     opened: ItemWithKeys | Outcome, outcome: Outcome, body: bytes, index: _KeyIndex
 ) -> tuple[tuple[int, ...], tuple[Mapping[str, str], ...]]:
-    """Return the keys that a request named, each with its encryption context, and those that it created."""
+    """Return the indexes of the keys that a request named or created, and the encryption contexts of the former."""
     named = _named_keys(opened, outcome.code) if isinstance(opened, ItemWithKeys) else ()
     places = [index.place(key) for key in named]
     contexts = [_context(opened, number, body) for number in range(len(named))]  # type: ignore[arg-type]  # has keys
@@ -85,16 +85,16 @@ def _requested(
 
 
 def _context(opened: ItemWithKeys, place: int, body: bytes) -> Mapping[str, str]:
-    """Return the encryption context for a key; an empty one if it exceeds the valid length."""
+    """Return the encryption context for a key. An oversized one is omitted, so that it cannot flood the disk."""
     found = encryption_context_of(opened.request, place)
     return {} if not found or (len(body) > MAX_ENCRYPTION_CONTEXT and is_too_long(found)) else found
 
 
 def _named_keys(opened: ItemWithKeys, code: str) -> tuple[OpenedKey, ...]:
-    """Return the keys that the request names, but not the keys of a list.
+    """Return the keys that the request names, but not the keys of a listing.
 
-    A successful request has had its keys checked. For a failed one this is done here: a front end could have supplied
-    records of other keys.
+    The keys of a successful request are already verified. Those of a failed request are verified here, because a front
+    end (T3) could supply the records of other keys to put false entries into the audit trail.
     """
     if not code and opened.operation.effect != "reading":
         return opened.keys

@@ -1,7 +1,8 @@
-"""Changes of keys that follow from requests which a service makes for its customers (``spec/storage-service.md``).
+"""Queues the key changes caused by requests that a service forwards for its customers (``spec/storage-service.md``).
 
-Such a service may read the key repository, and not write it. So the module remembers these changes, and a coordinator
-writes them: when a key was last used, and new keys. Reading them removes none, because nobody authenticates the reader.
+Such a service may read the key repository, but not write to it. The module therefore queues these changes (new keys and
+last-used times), and a coordinator stores them. Reading does not remove a change, because the reader is not
+authenticated.
 """
 
 from collections import OrderedDict
@@ -11,27 +12,26 @@ from keystead.core.keys.record import Change
 from keystead.identifiers import KeyId
 
 MOST: Final = 1_024
-"""Changes that are remembered; the oldest are dropped first. The next use of such a key is written instead."""
+"""Beyond this, the oldest change is dropped. The next use of its key is then stored instead."""
 _PAGE: Final = 64
-"""Limit for one answer."""
 
 
 class RememberedChanges:
-    """The newest changes. Owned by the event loop."""
+    """The newest forwarded change of each key, in order of arrival. Owned by the event loop."""
 
     def __init__(self) -> None:
-        """Start without any."""
+        """Start with an empty queue."""
         self._changes: OrderedDict[KeyId, tuple[int, Change]] = OrderedDict()
         self._last = 0
 
     def add(self, change: Change) -> None:
-        """Remember a change. The uses of several keys are written one by one, so that none depends on another."""
+        """Queue a change. Last-used times of several keys are queued separately, so that none depends on another."""
         is_new = any(not key.replaces for key in change.keys)
         for one in [change] if is_new else [Change((key,)) for key in change.keys]:
             key = one.keys[0]
             known = self._changes.get(key.key_id)
             if known is not None and known[1].keys[0].replaces == key.replaces:
-                continue  # many requests use a key before its record says so
+                continue  # many requests can use a key before its first use is stored
             self._last += 1
             self._changes.pop(key.key_id, None)
             self._changes[key.key_id] = self._last, one
@@ -39,6 +39,6 @@ class RememberedChanges:
                 self._changes.popitem(last=False)
 
     def since(self, number: int) -> tuple[tuple[Change, ...], int]:
-        """Return some changes after this number, oldest first, and the number of the last one."""
+        """Return a page of the changes after this sequence number, oldest first, and the number of the last one."""
         found = [(place, change) for place, change in self._changes.values() if place > number][:_PAGE]
         return tuple([change for _, change in found]), found[-1][0] if found else number

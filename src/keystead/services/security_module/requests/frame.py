@@ -1,7 +1,16 @@
-"""Executes the requests of a frame.
+"""Executes the customers' requests in one frame.
 
-Each request is verified, decoded, executed and recorded on its own: a bad one gets an error and does not affect the
-others. No outcome leaves the module before it is in the audit trail.
+A front end sends many requests in a frame, together with the key records and vouchers that they refer to. The front end
+is not trusted. ``RequestExecutor.execute_frame`` passes all requests through the functions of ``stages``:
+
+1. ``verify_item`` checks that an authentication service vouches for exactly this request body.
+2. ``decode_item`` parses and validates the body.
+3. ``load_keys`` decrypts the key records, and rejects outdated ones.
+4. ``execute_item`` checks that these are the keys that the request names, evaluates policies and key states, and runs
+   the operation.
+
+A request that fails in one stage gets its error as its outcome and skips the remaining stages. It does not affect the
+other requests. The outcomes are written to the audit trail before any of them leaves the module.
 """
 
 from collections import Counter
@@ -58,19 +67,20 @@ U = TypeVar("U")
 E = TypeVar("E")
 INTERNAL: Final = "KMSInternalException"
 FOR_BATCHES: Final = 0.01
-"""Seconds of processor time after which the batches of a frame are left unfinished, so that the module can serve
-others."""
+"""CPU time after which the batches of a frame are left unfinished, so that the module can serve other clients."""
 LONGEST: Final = 0.05
-"""Seconds after which they are left unfinished anyway. Front ends must not think that the module stands still."""
+"""Wall-clock time after which batches are left unfinished in any case, so that front ends do not assume a hang."""
 
 
 def run_stage(
     stage: Callable[[T], U], items: Sequence[T | E], end: type[E], failed: Callable[[int, Exception], E]
 ) -> list[U | E]:
-    """Return the result of a stage for each item. Items that already ended keep their end.
+    """Apply a stage to each item, and return the results.
 
-    ``failed`` returns the end for an exception of the item at that index. All items finish one stage before any starts
-    the next, which is faster than item by item.
+    Items that are already of the type ``final_type`` pass through.
+
+    ``on_error`` turns an exception of the item at an index into its final result. All items finish one stage before any
+    starts the next, which is faster than processing them one by one.
     """
     results: list[U | E] = []
     for item in items:
@@ -78,26 +88,26 @@ def run_stage(
             results.append(item)
             continue
         try:
-            results.append(stage(item))  # type: ignore[arg-type]  # not an end, as checked above
-        except Exception as error:  # noqa: BLE001 - whatever it is, the other items of the frame are served
+            results.append(stage(item))  # type: ignore[arg-type]  # not final, as checked above
+        except Exception as error:  # noqa: BLE001 - no error may keep the frame's other items from being served
             results.append(failed(len(results), error))
     return results
 
 
 class _TimeForBatches:
-    """The time that the batches of one frame have together."""
+    """The time budget that all batches of one frame share."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._start = clock.monotonic()
         self._end = self._start + FOR_BATCHES
         self._began = -1.0
-        """Processor time at the first question."""
+        """CPU time at the first check."""
 
     def is_up(self, times: float) -> bool:
-        """Whether to leave the rest unfinished after this many times the usual time, 1 or a little more.
+        """Return whether the budget, multiplied by ``factor`` (1 or slightly more), is used up.
 
-        Looks at the processor time only when it may be up.
+        The CPU clock is read only when the budget may be used up.
         """
         now = self._clock.monotonic()
         if self._began < 0:
@@ -110,7 +120,7 @@ class _TimeForBatches:
 
 
 class RequestExecutor:
-    """Executes customers' requests. Owned by the event loop; a frame is executed in one turn of it."""
+    """Executes customers' requests. Owned by the event loop; a frame runs without yielding to it."""
 
     def __init__(
         self,
@@ -121,7 +131,7 @@ class RequestExecutor:
         record: Callable[[UseBlock], None],
         clock: Clock,
     ) -> None:
-        """Take what requests are executed with. ``record`` appends to the audit trail."""
+        """Set up the caches and the authorizer. ``record`` appends a block to the audit trail."""
         self._clock = clock
         self._sessions = sessions
         self._event_log = event_log
@@ -132,18 +142,18 @@ class RequestExecutor:
         self._rollback_guard = RollbackGuard()
         self._record = record
         self.forwarded = RememberedChanges()
-        """What the coordinator has to write for services that cannot."""
+        """Changes that the coordinator must store for services without write access."""
         self._refused: Counter[tuple[str, str]] = Counter()
         self.served = 0
-        """Requests since the start."""
+        """Number of requests since the process started."""
         self.altered = 0
-        """Requests that were refused because a record was tampered with."""
+        """Number of requests that were rejected because a record was tampered with."""
         self.alarm = ""
-        """Reason of the last such refusal."""
+        """The reason for the most recent of these rejections."""
         self.operations: Counter[str] = Counter()
-        """Authentic requests by operation."""
+        """Number of authenticated requests, by operation."""
         self.refusals: Counter[str] = Counter()
-        """Refused requests by the kind of refusal."""
+        """Number of rejected requests, by the name of the exception."""
         self._domain: DomainState | None = None
 
     @property
@@ -164,20 +174,21 @@ class RequestExecutor:
             raise RecordError("the record is outdated") from None
 
     def work(self, content: Buffer, audience: OperatorId, now: int) -> bytearray:
-        """Return the response to a frame of requests, which the caller wipes.
+        """Execute a frame of requests, and return the response in a buffer that the caller wipes.
 
-        Raises FormatError, NotWrittenDown if the audit trail cannot be written, and DeviceUnavailable or NotInDevice if
-        another module has to execute the frame. Then no request of the frame is answered.
+        Raises FormatError; NotWrittenDown if the audit trail cannot be written; and DeviceUnavailable or NotInDevice if
+        another module has to execute the frame. After an error, no request of the frame gets a response.
         """
         work = decode_work(content)
         self.served += len(work.items)
         vouchers = [self._voucher(token, now) for token in work.vouchers]
         records = FrameRecords(work.records, self._cache, self._rollback_guard, self._throttle, now)
+        # A frame with records but no requests is how a front end announces the changes that it has committed.
         if not work.items:
             records.note_committed()
 
-        def failed(place: int, error: Exception) -> Outcome:
-            return self._failed(work.items[place], error)
+        def failed(index: int, error: Exception) -> Outcome:
+            return self._failed(work.items[index], error)
 
         verified = run_stage(
             lambda item: verify_item(item, vouchers[item.voucher], audience, now), work.items, Outcome, failed
@@ -196,6 +207,7 @@ class RequestExecutor:
         try:
             outcomes = run_stage(execute, with_keys, Outcome, failed)
             self._log_refusals()
+            # Record before responding, so that not even a compromised front end can use a key without a trace (M25).
             block = audit_block(verified, with_keys, outcomes, batches, now)
             if block is not None:
                 self._record(block)
@@ -207,7 +219,6 @@ class RequestExecutor:
                     wipe(outcome.body)
 
     def _remember_forwarded(self, items: Sequence[ItemWithKeys | Outcome], outcomes: Sequence[Outcome]) -> None:
-        """Remember what changed for services that cannot write it."""
         for item, outcome in zip(items, outcomes, strict=True):
             if outcome.change is not None and isinstance(item, ItemWithKeys) and item.claims.is_forwarded:
                 self.forwarded.add(outcome.change)
@@ -215,7 +226,7 @@ class RequestExecutor:
     @property
     def _state(self) -> DomainState:
         if self._domain is None:
-            raise NoDomain("the module holds no domain yet")
+            raise NoDomain("the module has not joined a domain yet")
         return self._domain
 
     def _log_refusals(self) -> None:
@@ -240,9 +251,9 @@ class RequestExecutor:
         batches: list[tuple[ItemWithKeys, tuple[KeyUse, ...]]],
         is_time_up: Callable[[float], bool],
     ) -> Outcome:
-        """Execute the request and encode its answer at once, so that secrets of one item only are in memory.
+        """Execute a request and encode its response at once, which wipes its secrets before the next one runs.
 
-        Adds a batch to ``batches``, with what became of its items.
+        If the request is a batch, it is appended to ``batches`` with the results of its items.
         """
         done = execute_item(request, now, self._state, self._dependencies, is_time_up)
         if done.uses:
@@ -261,13 +272,13 @@ class RequestExecutor:
         if isinstance(error, Refusal):
             self._refused[type(error).__name__, str(error)] += 1
         else:
-            # Log the place, never the message or the data.
+            # Log only the source location: the exception's message could contain a secret or request data.
             self._event_log.event("item failed", level="error", kind=type(error).__name__, place=_place(error))
         return Outcome(sha256(item.body), INTERNAL, None, b"")
 
 
 def _place(error: Exception) -> str:
-    """Return file and line of the innermost frame, without any value."""
+    """Return the file and line at which an exception was raised, without any values."""
     trace = error.__traceback__
     while trace is not None and trace.tb_next is not None:
         trace = trace.tb_next

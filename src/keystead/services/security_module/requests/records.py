@@ -1,6 +1,10 @@
-"""Decrypts the key records of a frame, caches them, and refuses outdated ones.
+"""Decrypts the key records of a frame, caches them, and rejects outdated ones.
 
-The repository can replay an old record. A module detects that only if it has seen a newer one since its start.
+The module has no database: the front end reads the records and sends them with each frame. Sealing stops forged
+records, but not a *rollback*, in which the repository (T6) replays a record that was once valid, such as one from
+before the key was disabled. Each change of a key therefore increments its generation, and ``RollbackGuard`` tracks the
+newest generation that the module has seen. It does so in memory only, so it detects a rollback only if the module has
+seen a newer record since it started (L3).
 """
 
 from collections import OrderedDict
@@ -16,10 +20,11 @@ from keystead.identifiers import KeyId
 from keystead.services.security_module.vault.vault import DomainVault
 
 MAX_GENERATIONS: Final = 16_384
-"""Keys whose generation is remembered. The least recently seen key is dropped."""
+"""Number of keys whose generation is tracked. Beyond this, the least recently seen key is evicted."""
 ROLLBACK_GRACE: Final = 10_000
-"""Milliseconds in which an outdated record may still come from an honest front end: it caches records for one second,
-retries for two, and may have to wait for a custom key store.
+"""How long an honest front end may still send an outdated record.
+
+A front end caches records for one second, retries for two, and may have to wait for a custom key store.
 """
 UNCONFIRMED_CHANGE_MS: Final = 15 * 60_000
 """How long after a change a front end may still read it from a database server that never commits it.
@@ -30,7 +35,7 @@ CAPACITY: Final = 4096
 MAX_CACHED_BYTES: Final = 8 * 1024 * 1024
 """Limit of the cache's size, so that customers with long policies and tags cannot fill the module's memory."""
 FEW: Final = 2
-"""Number of keys that a request can name. More are a page of a list."""
+"""Number of keys that a request can name. A request with more records is a page of a listing."""
 OPENING: Final = 32
 """Cost of decrypting one record of a page, in steps of ``core.policy.budget``."""
 
@@ -39,17 +44,17 @@ class RollbackGuard:
     """The newest generation of each key that the module has seen since its start. Owned by the event loop."""
 
     def __init__(self) -> None:
-        """Start without any key."""
+        """Start with no keys tracked."""
         self._generations: OrderedDict[KeyId, tuple[int, int]] = OrderedDict()
 
     def check(self, metadata: KeyMetadata, now: int, *, is_committed: bool = False) -> None:
-        """Check a record against the newest generation seen, and remember it.
+        """Check a record against the newest generation seen, and track it if it is newer.
 
-        A recently changed record is remembered only if ``is_committed``, which a front end announces after its commit.
-        Otherwise a change that failed would make the module refuse the stored record until it restarts.
+        A recently changed record is tracked only if ``is_committed``, which a front end announces after its commit.
+        Otherwise a change that failed would make the module reject the stored record until it restarts.
 
-        Raises ServiceError with the code OUTDATED if a newer one appeared recently, so that the front end reads the
-        record again; RecordError if that was longer ago, because the repository was rolled back.
+        If a newer record appeared recently, this raises ServiceError with the code OUTDATED, so that the front end
+        reads the record again. If it appeared longer ago, the repository was rolled back, and this raises RecordError.
         """
         shown = self._generations.get(metadata.key_id)
         if shown is None or metadata.generation > shown[0]:
@@ -59,6 +64,7 @@ class RollbackGuard:
         self._generations.move_to_end(metadata.key_id)
         if len(self._generations) > MAX_GENERATIONS:
             self._generations.popitem(last=False)
+        # Stops the replay of a record from before a key was disabled or its policy was tightened.
         if metadata.generation < shown[0]:
             if now - shown[1] > ROLLBACK_GRACE:
                 raise RecordError(
@@ -98,6 +104,7 @@ class OpenedKeyCache:
     def open(self, record: KeyRecord) -> OpenedKey:
         """Return the key of a record; raises RecordError."""
         found = self._opened.get(record.head)
+        # Compare all parts: otherwise a cached metadata record would vouch for a substituted policy or key token.
         if found is not None and found.tokens == record.tokens and found.attachments == record.attachments:
             return found
         opened = self._vault.open_record(record)
@@ -124,7 +131,7 @@ class FrameRecords:
         throttle: EvaluationThrottle,
         now: int,
     ) -> None:
-        """Take the frame's records. ``throttle`` limits the module's time for each account."""
+        """Wrap the frame's records. ``throttle`` limits each account's share of the module's time."""
         self._records = records
         self._cache = cache
         self._rollback_guard = rollback_guard
@@ -135,8 +142,10 @@ class FrameRecords:
     def keys(self, places: tuple[int, ...], account: str) -> tuple[OpenedKey, ...]:
         """Return the keys of the records at these indexes.
 
-        Raises what ``key`` raises, and ServiceError with ThrottlingException if the account exceeds its share.
+        Raises ServiceError with ThrottlingException if the account exceeds its share. Errors of ``open_key`` pass
+        through.
         """
+        # Stops one account from monopolizing the module with long listings (L12).
         if len(places) > FEW:
             uncached = sum(self._records[place] not in self._cache for place in places)
             self._throttle.run(account, self._now, lambda budget: budget.spend(OPENING * uncached))
@@ -145,8 +154,8 @@ class FrameRecords:
     def page(self, places: tuple[int, ...]) -> tuple[OpenedKey, ...]:
         """Return the keys of a page that was just read, even if some have changed since; raises RecordError.
 
-        While keys change all the time, every page would be outdated when it arrives. Other items of the frame may use
-        the same records, and need the newest, so these keys are not kept.
+        If keys change constantly, every page would otherwise be outdated on arrival. Other items of the frame may use
+        the same records and need the newest state, so these keys are not stored for them.
         """
         keys = tuple([self._cache.open(self._records[place]) for place in places])
         for key in keys:
@@ -155,13 +164,16 @@ class FrameRecords:
         return keys
 
     def note_committed(self) -> None:
-        """Remember the generations of all records, which a front end announces after it has committed them."""
+        """Track the generations of all records. A front end sends them like this after it has committed them."""
         for record in self._records:
             with suppress(ServiceError, RecordError):  # outdated, or does not decrypt
                 self._rollback_guard.check(self._cache.open(record).metadata, self._now, is_committed=True)
 
     def key(self, place: int) -> OpenedKey:
-        """Return the key of the record at this index; raises RecordError, and what ``RollbackGuard.check`` raises."""
+        """Return the key of the record at this index; raises RecordError.
+
+        Errors of ``RollbackGuard.check`` pass through.
+        """
         key = self._opened.get(place)
         if key is None:
             key = self._cache.open(self._records[place])

@@ -17,17 +17,18 @@ from keystead.services.security_module.vault.vault import DomainVault
 
 
 class RecordRewrapper:
-    """Executes frames of the coordinator. Owned by the event loop; a frame is executed in one turn of it."""
+    """Executes the coordinator's rewrap frames. Owned by the event loop; a frame runs without yielding to it."""
 
     def __init__(self, vault: DomainVault) -> None:
-        """Use the vault, which alone seals and opens."""
+        """Use this vault for all sealing and opening."""
         self._vault = vault
         self._served = 0
 
     def work(self, content: Buffer, served: int) -> bytearray:
-        """Return the response to a frame of records; raises FormatError, NoDomain.
+        """Rewrap a frame of records, and return the response; raises FormatError, NoDomain.
 
-        ``served`` is the number of customers' requests since the start. The coordinator slows down when it grows.
+        ``served`` is the number of customers' requests since the process started. The coordinator slows down when it
+        grows.
         """
         newest = self._vault.newest
         opened = run_stage(self._opened, decode_rewrap(content).records, RewrappedKey, _refused)
@@ -47,6 +48,7 @@ class RecordRewrapper:
             for version in key.metadata.materials
             if version.is_there and named_domain_key(key.token(version.number)) != newest
         ]
+        # Shredding depends on this: the tokens become unreadable when the old domain key is dropped.
         if key.metadata.shredded:
             return _RewrappedTokens(key, (), left_behind=bool(elsewhere))
         return _RewrappedTokens(
@@ -79,7 +81,10 @@ class _RewrappedTokens(msgspec.Struct, frozen=True, gc=False):
 
 
 def _refused(_place: int, error: Exception) -> RewrappedKey:
-    """Return the outcome of a refused record. Any other error fails the whole frame, as does the loss of the device."""
+    """Return the outcome of a rejected record.
+
+    Any other error fails the whole frame, as does the loss of the device.
+    """
     if not isinstance(error, Refusal) or isinstance(error, DeviceUnavailable):
         raise error
     return RewrappedKey(refused=error.number)

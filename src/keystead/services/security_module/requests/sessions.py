@@ -1,7 +1,11 @@
-"""Grants sessions to operators, and opens the operator key tokens that they present (``spec/operator-key-token.md``).
+"""Grants sessions to operators, and opens their operator key tokens (``spec/operator-key-token.md``).
 
-A session is valid at every module of the domain until it expires. Modules store no session: the token carries it,
-sealed under a domain key.
+Modules store no sessions. An *operator key token* carries the session key, its owner and its expiry, sealed under a
+domain key, so a session is valid at every module of the domain until it expires.
+
+A *voucher* is the operator key token of an authentication service, which the front end sends along with the requests.
+The module derives the key that verifies proofs from the session key inside. The front end cannot open the voucher, so
+it cannot forge proofs (M5).
 """
 
 from dataclasses import dataclass, field
@@ -24,7 +28,7 @@ from keystead.services.security_module.membership.domain_keys import DomainKeys
 
 SESSION_KEY_SIZE: Final = 32
 CAPACITY: Final = 1024
-"""Number of opened tokens that are cached. The oldest is dropped."""
+"""Beyond this, the oldest session is evicted."""
 _PROOF_KEY: Final = 32
 
 
@@ -108,14 +112,17 @@ class Sessions:
     def voucher(self, token: bytes, now: int) -> Mac:
         """Return the MAC that verifies the proofs of an authentication service.
 
-        Raises UnknownVoucher unless the session is valid and its operator is installed with the permission to vouch.
+        Raises UnknownVoucher unless the session is valid and the domain lists its operator with the VOUCH permission.
         """
         try:
             opened = self.open(token, now)
         except (FormatError, SealError):
             raise UnknownVoucher("the voucher's operator key token does not open") from None
+        # Limits how long a stolen session key can make proofs.
         if opened.owner.expires <= now:
             raise UnknownVoucher("the voucher's session has expired")
+        # Stops a front end (T3) from using its own session as a voucher, and locks out a removed authentication
+        # service.
         if opened.owner.operator not in self._vouching:
             raise UnknownVoucher("the voucher's operator is not installed with the permission to vouch")
         return opened.proofs
@@ -130,7 +137,7 @@ class Sessions:
     @property
     def _domain(self) -> DomainState:
         if self._state is None:
-            raise NoDomain("the module holds no domain yet")
+            raise NoDomain("the module has not joined a domain yet")
         return self._state
 
     def _open(self, token: bytes) -> OpenedSession:

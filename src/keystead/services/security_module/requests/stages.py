@@ -1,6 +1,6 @@
-"""The stages of a request: verified, decoded, with its keys, executed.
+"""The stages of a request: verify its proof, decode it, load its keys, and execute it.
 
-Each stage returns a type of its own, so a request cannot skip one.
+Each stage returns its own type and requires that of the previous stage, so a request cannot skip one.
 """
 
 from collections.abc import Callable
@@ -40,16 +40,15 @@ from keystead.primitives.secret import wipe
 from keystead.services.security_module.requests.records import FrameRecords
 
 _CONTEXTS: Final = ("encryption_context", "source_encryption_context", "destination_encryption_context")
-"""Members of requests."""
 _ROOM: Final = 2048
-"""Upper bound of an answer's size without its secrets and ciphertexts, the longest of which has 6,144 bytes; also of an
-item in the answer to a batch, with its ciphertext."""
+"""Upper bound on a response without its secrets and ciphertext, and on one item of a batch with its ciphertext."""
 _CIPHERTEXT: Final = 8192 + 4
+"""The longest ciphertext, 6,144 bytes, in base64."""
 _encoder: Final = msgspec.json.Encoder()
 
 
 class VerifiedItem(msgspec.Struct, frozen=True, gc=False):
-    """A request whose proof is valid for this very body."""
+    """A request whose proof is valid for exactly this body."""
 
     item: PackedItem
     claims: Claims
@@ -58,11 +57,13 @@ class VerifiedItem(msgspec.Struct, frozen=True, gc=False):
 def verify_item(item: PackedItem, voucher: Mac | Refusal, audience: OperatorId, now: int) -> VerifiedItem:
     """Verify the proof of a request; raises UnknownVoucher, ProofError, FormatError.
 
-    ``voucher`` verifies proofs, or is the reason why none can be verified. ``audience`` is the operator whose session
-    carried the request.
+    ``voucher`` is the MAC that verifies proofs, or the error that opening the voucher raised. ``audience`` is the
+    operator whose session carried the request.
     """
     if isinstance(voucher, Refusal):
         raise voucher
+    # Stops a front end (T3) from inventing a request, altering its body or caller, or using a proof that has expired or
+    # was made for another front end (M4, M5).
     return VerifiedItem(item, verify(voucher, item.proof, audience, item.body, now))
 
 
@@ -78,6 +79,8 @@ class DecodedItem(msgspec.Struct, frozen=True, gc=False):
 def decode_item(verified: VerifiedItem) -> DecodedItem:
     """Decode the request; raises ServiceError if it is invalid, ProofError if it does not concern this region."""
     claims = verified.claims
+    # The operation comes from the proof, and the module parses the signed body itself. Nothing that the front end has
+    # parsed is trusted (M4).
     operation = find_operation(claims.action)
     request = operation.with_default_key(decode(operation.name, verified.item.body), claims)
     if claims.is_forwarded:
@@ -88,22 +91,26 @@ def decode_item(verified: VerifiedItem) -> DecodedItem:
 
 
 def _with_service_contexts(request: Shape) -> Shape:
-    """Return the request with its encryption contexts as those of a service that acts for the customer."""
+    """Mark the encryption contexts as those of a service that acts for the customer.
+
+    This stops customers from making ciphertexts that the storage service would accept as its own data keys (M36).
+    """
     contexts = {name: ServiceContext(getattr(request, name) or {}) for name in _CONTEXTS if hasattr(request, name)}
     return structs.replace(request, **contexts)
 
 
 def _part(operation: Operation, request: Shape, region: str) -> Operation:
-    """Return the part of a multi-region operation that this region executes."""
+    """Return the part of a multi-Region operation that this region executes."""
+    # Stops a front end from running a request in a region that the signed body does not name.
     if operation.other_region is None or operation.other_region.region(request) != region:
         raise ProofError("the request does not concern this region")
     return operation.other_region.operation
 
 
 class ItemWithKeys(msgspec.Struct, frozen=True, gc=False):
-    """A request with decrypted keys.
+    """A request with its decrypted key records.
 
-    The front end chose the records, so they may be of the wrong keys: ``perform`` checks that.
+    The front end chose the records, so they may belong to other keys. Executing the operation checks this first.
     """
 
     claims: Claims
@@ -112,15 +119,15 @@ class ItemWithKeys(msgspec.Struct, frozen=True, gc=False):
     keys: tuple[OpenedKey, ...]
     names: tuple[AliasName, ...]
     answers: tuple[bytes, ...]
-    """Of custom key stores, unverified."""
+    """Responses of custom key stores, not yet verified. A batch has its progress here instead."""
     replication_message: bytes
-    """From the other region that the request concerns, unverified; empty if there is none."""
+    """A message from the other region that the request concerns, not yet verified; empty if there is none."""
 
 
 def load_keys(decoded: DecodedItem, records: FrameRecords) -> ItemWithKeys:
-    """Decrypt the records that the request names; raises what ``FrameRecords.keys`` raises.
+    """Decrypt the records that the request names. Errors of ``FrameRecords.open_keys`` pass through.
 
-    A page may have keys that changed since it was read.
+    A page of a listing may contain keys that have changed since it was read.
     """
     item = decoded.item
     try:
@@ -154,6 +161,7 @@ def encode_answer(request: bytes, done: OperationResult) -> Outcome:
             request, code, None, encode(done.answer), done.change, replication_message=done.replication_message
         )
     items = len(getattr(done.answer, "items", ())) or 1
+    # Allocate enough at once: growing the buffer would leave copies of the secrets in freed memory (L2).
     body = bytearray(items * _ROOM + _CIPHERTEXT + 2 * sum(map(len, done.secrets)))
     try:
         _encoder.encode_into(done.answer, body)
@@ -164,7 +172,7 @@ def encode_answer(request: bytes, done: OperationResult) -> Outcome:
 
 
 class Peers(msgspec.Struct, frozen=True):
-    """How a module deals with those who take part in requests."""
+    """The module's interfaces to the other parties of a request: recipients, key stores, regions and event readers."""
 
     attestation: Attestation
     key_stores: KeyStores
@@ -173,7 +181,7 @@ class Peers(msgspec.Struct, frozen=True):
 
 
 class Dependencies(msgspec.Struct, frozen=True):
-    """What every request of a module is executed with."""
+    """The components that every request is executed with."""
 
     vault: Vault
     authorizer: Authorizer
@@ -187,9 +195,10 @@ def execute_item(
     dependencies: Dependencies,
     is_time_up: Callable[[float], bool],
 ) -> OperationResult:
-    """Check references, policy and key state, then execute the operation; of a batch, what there is time for.
+    """Check the key references, policies and key state, and execute the operation.
 
-    Raises ServiceError, RecordError, ProofReplayed, KeyStoreRequired, and FormatError for a batch that is done.
+    A batch is executed only as far as time allows. Raises ServiceError, RecordError, ProofReplayed and
+    KeyStoreRequired, and FormatError for a batch that is already finished.
     """
     part = WHOLE
     if opened.operation.name in BATCHES:

@@ -1,1 +1,1 @@
-"""What survives a restart: the module's sealed file, and the root secret that opens it."""
+"""The state that survives a restart: the module's sealed file, and the root secret that opens it."""

@@ -8,7 +8,7 @@ from keystead.services.security_module.device import Device, DeviceKey
 
 
 class DeviceRootSlot:
-    """Creates and deletes one key of the device per generation."""
+    """A root slot that creates one key in the device for each generation."""
 
     kind = SlotKind.PKCS11
 
@@ -17,11 +17,14 @@ class DeviceRootSlot:
         self._device = device
         self.device = device if device.public_key else None
         self._undestroyed: set[int] = set()
-        """Generations that could not be deleted, because the device did not answer. The next start deletes them too."""
+        """Generations that could not be deleted because the device did not respond.
+
+        The next start also deletes them.
+        """
 
     @property
     def erasure_complete(self) -> bool:
-        """Whether the device has deleted every secret that was destroyed. Tries again if not."""
+        """Whether the device has deleted every destroyed secret. Pending deletions are retried first."""
         for generation in tuple(self._undestroyed):
             self.destroy(generation)
         return not self._undestroyed
@@ -37,7 +40,7 @@ class DeviceRootSlot:
         return secret
 
     def destroy(self, generation: int) -> None:
-        """Delete the secret, or note that this is still to be done."""
+        """Delete the secret, or mark it for a retry if the device does not respond."""
         try:
             self._device.destroy_root_secret(generation)
         except DeviceUnavailable:

@@ -1,8 +1,11 @@
 """Escrow of root secrets between the modules of a host (``spec/root-keeping.md``).
 
-A module whose root slot is memory stores its root secrets with every other running module, and fetches them after a
-restart. The kernel is the only authentication: it lets processes of the modules' own user connect, and nobody else. A
-module that has just started has no secret to prove its identity with.
+A module whose root slot is in memory stores its root secrets with every other running module, and fetches them after a
+restart. Each module is thus both a server (``RootSecretEscrow``, ``EscrowConnection``) and a client (``EscrowClient``).
+
+Only the kernel authenticates: it lets processes of the modules' own user connect, and nobody else. A module that has
+just started has no secret with which to prove its identity (L19). Secrets travel sealed to a key that is used for one
+message and then wiped, so a copy left in a buffer cannot be opened later.
 """
 
 import asyncio
@@ -21,7 +24,7 @@ from keystead.services.security_module.state.memory_slot import MemoryRootSlot
 MAX_SLOTS: Final = 256
 """Number of slots that one module stores secrets for."""
 SEARCH_INTERVAL: Final = 0.25
-"""Seconds between searches for other modules."""
+"""Interval between searches for the sockets of other modules."""
 
 
 class RootSecretEscrow:
@@ -33,8 +36,9 @@ class RootSecretEscrow:
         self._secrets: dict[bytes, Secret] = {}
 
     def keep(self, slot: bytes, content: Secret) -> None:
-        """Replace the secrets of a slot, and wipe the former ones; raises FormatError above MAX_SLOTS."""
+        """Replace the secrets of a slot, and wipe the previous ones; raises FormatError above MAX_SLOTS."""
         before = self._secrets.get(slot)
+        # Stops a client from exhausting the module's locked memory.
         if before is None and len(self._secrets) >= MAX_SLOTS:
             raise FormatError("the escrow already holds secrets of the maximum number of slots")
         self._secrets[slot] = content
@@ -56,12 +60,12 @@ class EscrowConnection(ChannelHandler):
         self._key: RecipientKey | None = None
 
     def opened(self, channel: Channel) -> None:
-        """Send the public key for the first secrets."""
+        """Send the public key that the client seals its first secrets to."""
         self._channel = channel
         channel.send(root_escrow.ANSWERS.encode(self._ready()))
 
     def received(self, message: Buffer) -> None:
-        """Answer a request."""
+        """Respond to a request."""
         if self._channel is None:
             return
         try:
@@ -126,7 +130,7 @@ class EscrowClient(ChannelHandler):
         self._slot.set_revision(self._escrow)
 
     def received(self, message: Buffer) -> None:
-        """Process an answer. An invalid one closes the connection."""
+        """Process a response. An invalid one closes the connection."""
         if self._channel is None:
             return
         try:
@@ -144,7 +148,7 @@ class EscrowClient(ChannelHandler):
         self.synchronize()
 
     def closed(self) -> None:
-        """Note that the escrow's process may be running and still have the secrets."""
+        """Mark the escrow's revision as unknown: its process may still be running and hold the secrets."""
         if self._channel is not None:
             self._channel = None
             self._slot.set_revision(self._escrow)
@@ -156,7 +160,7 @@ class EscrowClient(ChannelHandler):
             channel.close()
 
     def synchronize(self) -> None:
-        """Fetch the present secret if it is missing; otherwise store the current revision."""
+        """Fetch the current secret if it is missing; otherwise store the current revision."""
         slot, channel = self._slot, self._channel
         if channel is None or not self._key:
             return
@@ -173,8 +177,8 @@ class EscrowClient(ChannelHandler):
     def _restore(self, answer: root_escrow.FetchedSecrets) -> None:
         key, self._own_key = self._own_key, None
         if key is None:
-            raise FormatError("an answer without a request")
-        with key.secret():  # destroy it, so that nothing in memory opens a recording
+            raise FormatError("the escrow sent secrets that were not requested")
+        with key.secret():  # wipe the key, so that a later memory dump cannot open a recorded message
             if answer.sealed:
                 with key.open(root_escrow.sealing_info(self._slot.name), answer.sealed) as content:
                     self._slot.restore(content)
@@ -229,7 +233,7 @@ class EscrowClients:
         for escrow in self._clients.keys() - there:
             self._forget(escrow)
         missing = [address for address in there if address not in self._clients or not self._clients[address].is_open]
-        for escrow in missing:  # before the first answer: any of them may hold a destroyed secret
+        for escrow in missing:  # until it responds, each of them may hold a destroyed secret
             self._slot.set_revision(escrow)
         for escrow in missing:
             await self._connect(escrow)
@@ -242,7 +246,7 @@ class EscrowClients:
             self._forget(escrow)
 
     def _forget(self, escrow: str) -> None:
-        """Drop an escrow whose process has ended."""
+        """Remove an escrow whose process has ended."""
         self._clients.pop(escrow).close()
         self._slot.remove_escrow(escrow)
 

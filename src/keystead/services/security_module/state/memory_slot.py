@@ -1,10 +1,10 @@
 """A root slot without files: other running modules of the host hold the root secrets in escrow.
 
-No disk ever contains a root secret, so old images of disks cannot be opened. If all modules of the host stop at the
-same time, the secrets are lost, and with them the modules' files.
+No disk ever contains a root secret, so old disk images cannot be opened (M24). If all modules of the host stop at the
+same time, the secrets are lost, and with them the modules' files (L19).
 
-The present secret and the next one are both in escrow, so a renewal need not wait. Each change has a *revision*; a
-module that stores a new revision discards the one before.
+The current secret and the next one are both in escrow, so a renewal does not have to wait. Each change of this pair has
+a *revision* number. An escrow that stores a new revision discards the previous one.
 """
 
 from collections.abc import Callable, Mapping
@@ -27,11 +27,11 @@ class MemoryRootSlot:
     device = None
 
     def __init__(self, name: bytes, generation: int, fits: Callable[[Secret], bool], randomness: Randomness) -> None:
-        """Start without the present secret; ``restore`` brings it from escrow.
+        """Start without the current secret; ``restore`` loads it from escrow.
 
-        ``name`` identifies the slot and is not secret. ``generation`` is that of the module's file, 0 without a file.
-        ``fits`` returns whether a secret opens the file: an escrow that was unreachable may have an unused secret of
-        the same generation.
+        ``name`` identifies the slot and is not secret. ``generation`` is the generation of the module's file, or 0 if
+        there is no file. ``opens_file`` tests a secret against the file, because an escrow that was unreachable may
+        hold an unused secret of the same generation.
         """
         self.name = name
         self.revision = 0
@@ -43,13 +43,13 @@ class MemoryRootSlot:
         self._present = generation
         self._secrets: dict[int, Secret] = {}
         self._escrows: dict[str, int] = {}
-        """The revision that each escrow has confirmed, or _UNKNOWN."""
+        """The revision that each escrow has confirmed, or ``_UNKNOWN_REVISION``."""
         if generation == 0:
             self._make_next()
 
     @property
     def is_unsealed(self) -> bool:
-        """Whether the root secret of the module's file is here."""
+        """Whether the slot has the root secret that opens the module's file."""
         return self._present == 0 or self._present in self._secrets
 
     @property
@@ -63,11 +63,12 @@ class MemoryRootSlot:
         return all(revision == self.revision for revision in self._escrows.values())
 
     def secrets(self) -> Mapping[int, Secret]:
-        """Return the present secret. The next one is not in use yet."""
+        """Return the current secret. The next one is not in use yet."""
         return {self._present: self._secrets[self._present]} if self._present in self._secrets else {}
 
     def prepare(self, after: int) -> Secret:
         """Return the next secret; raises NoKeeper unless it is in escrow already."""
+        # A file sealed under a secret that no other module holds would be lost at the next restart.
         if not self._in_escrow:
             raise NoKeeper("no other module of this host holds the next root secret yet")
         self._present = after + 1
@@ -85,7 +86,7 @@ class MemoryRootSlot:
             self._revise()
 
     def content(self) -> Secret:
-        """Return the secrets for escrow, each after its generation."""
+        """Serialize the secrets for escrow, each preceded by its generation."""
         content = Secret.blank(_ENTRY * len(self._secrets))
         for start, generation in zip(range(0, len(content), _ENTRY), sorted(self._secrets), strict=True):
             content.view[start : start + GENERATION] = generation.to_bytes(GENERATION, "big")
@@ -93,7 +94,7 @@ class MemoryRootSlot:
         return content
 
     def restore(self, content: Secret) -> None:
-        """Restore the present secret from escrow, if it is there."""
+        """Restore the current secret from an escrow's content, if that contains it."""
         for start in range(0, len(content) - _ENTRY + 1, _ENTRY):
             generation = int.from_bytes(content.view[start : start + GENERATION], "big")
             secret = Secret.from_buffer(content.view[start + GENERATION : start + _ENTRY])
@@ -102,12 +103,15 @@ class MemoryRootSlot:
                 self._make_next()
 
     def set_revision(self, escrow: str, revision: int = _UNKNOWN) -> None:
-        """Note which revision an escrow has. With an unknown one, it may hold any secret that it ever received."""
+        """Record which revision an escrow has.
+
+        If that is unknown, the escrow may hold any secret that it ever received.
+        """
         self._escrows[escrow] = revision
         self.changed()
 
     def remove_escrow(self, escrow: str) -> None:
-        """Note that an escrow's process has ended, and its copy with it."""
+        """Record that an escrow's process has ended, which destroyed its copy."""
         self._escrows.pop(escrow, None)
 
     @property

@@ -1,6 +1,10 @@
 """The module's sealed file, encrypted under its root secret (``spec/module-files.md``).
 
-format (1 byte, 1) | generation (8 bytes) | nonce (16 bytes) | ciphertext, tag, commitment
+Layout: format (1 byte, 1) | generation (8 bytes) | nonce (16 bytes) | ciphertext, tag, commitment
+
+``renew`` makes old copies of the file unreadable in three durable steps: create the next root secret, write the file
+under it, and destroy the previous secret. After a crash between any two steps, the generation in the file's header
+selects the right secret, and the other one is destroyed.
 """
 
 from collections.abc import Iterator
@@ -46,7 +50,7 @@ def _opened(content: bytes, root: HeldKey | None) -> Secret:
 
 @contextmanager
 def _reported() -> Iterator[None]:
-    """Raise NotKept if the disk does not accept a file and the old one is unchanged."""
+    """Raise NotKept if a write fails and has left the old file unchanged."""
     try:
         yield
     except FileUnchanged as error:
@@ -54,10 +58,13 @@ def _reported() -> Iterator[None]:
 
 
 class ModuleFile:
-    """Reads the file and replaces it atomically. After the start, one generation of the root secret exists."""
+    """Reads the sealed file, and replaces it atomically.
+
+    After startup, only one generation of the root secret exists.
+    """
 
     def __init__(self, slot: RootSlot, disk: Disk, randomness: Randomness) -> None:
-        """Raise OperatorError if the root secret of the file is missing."""
+        """Select the file's root secret; raises OperatorError if it is missing."""
         self._slot = slot
         self._disk = disk
         self._randomness = randomness
@@ -74,7 +81,7 @@ class ModuleFile:
 
     @property
     def erasure_complete(self) -> bool:
-        """Whether nobody can hold a former root secret any more."""
+        """Whether all copies of previous root secrets are destroyed."""
         return self._slot.erasure_complete
 
     def read(self) -> Secret | None:
@@ -92,7 +99,7 @@ class ModuleFile:
         return opened
 
     def save(self, content: Buffer) -> None:
-        """Replace the content, durably. Raises NotKept, DeviceUnavailable, and then nothing is changed."""
+        """Replace the content durably. If this raises NotKept or DeviceUnavailable, nothing has changed."""
         if self._root is None:
             self._destroy_stale()
             self.renew(content)
@@ -100,9 +107,9 @@ class ModuleFile:
             self._write(content, self._generation, self._root)
 
     def renew(self, content: Buffer) -> None:
-        """Replace the content and the root secret, and destroy the former secret.
+        """Replace the content and the root secret, and destroy the previous secret.
 
-        Raises NotKept, NoKeeper, DeviceUnavailable, and then nothing is changed.
+        If this raises NotKept, NoKeeper or DeviceUnavailable, nothing has changed.
         """
         before, root = self._generation, self._root
         with _reported(), durable(Step.SLOT_PREPARATION):
@@ -118,7 +125,7 @@ class ModuleFile:
             root.wipe()
 
     def _destroy_stale(self) -> None:
-        """Destroy root secrets that an interrupted renewal left."""
+        """Destroy the root secrets that an interrupted renewal left behind."""
         while self._stale:
             self._destroy(self._stale.pop())
 

@@ -1,8 +1,8 @@
 """Root slots: where the root secret of a module's file is stored.
 
-``renew`` of the file replaces the secret with the next *generation*. Old copies of the file cannot be opened once the
-former secret is destroyed; how reliable that is depends on the kind of slot. Two generations exist only during a
-renewal.
+``ModuleFile.renew`` replaces the secret with the next *generation*. Once the previous secret is destroyed, old copies
+of the file cannot be opened. How reliable the destruction is depends on the kind of slot (L4). Two generations exist
+only during a renewal.
 """
 
 from collections.abc import Iterator, Mapping
@@ -19,7 +19,6 @@ from keystead.services.security_module.device import Device
 
 SIZE: Final = 32
 GENERATION: Final = 8
-"""Size of a generation's number."""
 _NAME: Final = "root-slot"
 _PROTECTED_NAME: Final = "passphrase-slot"
 _FORMAT: Final = b"\x01"
@@ -32,7 +31,7 @@ class RootSlot(Protocol):
     """Stores one secret per generation."""
 
     kind: SlotKind
-    """Named in receipts of shredding."""
+    """The kind of storage, which receipts of shredding report."""
 
     @property
     def device(self) -> Device | None:
@@ -40,20 +39,22 @@ class RootSlot(Protocol):
 
     @property
     def erasure_complete(self) -> bool:
-        """Whether nobody else can hold a secret that was destroyed here."""
+        """Whether no other process can still hold a secret that was destroyed here."""
 
     def secrets(self) -> Mapping[int, HeldKey]:
         """Return the secrets by generation; raises OperatorError if the slot is damaged."""
 
     def prepare(self, after: int) -> HeldKey:
-        """Return the new secret of generation ``after + 1``, durably stored. Keeps that of ``after``.
+        """Create the secret of generation ``after + 1``, store it durably, and return it.
 
-        Raises NoKeeper if the secret would not survive a restart, DeviceUnavailable if its device does not answer,
-        FileUnchanged if the disk does not accept it. Then nothing is changed.
+        The previous secret remains.
+
+        Raises NoKeeper if the secret would not survive a restart, DeviceUnavailable if its device does not respond, and
+        FileUnchanged if the write fails. After an error, nothing has changed.
         """
 
     def destroy(self, generation: int) -> None:
-        """Destroy a generation's secret. If it was the newest, its predecessor is in force again."""
+        """Destroy a generation's secret. If it was the newest, the previous generation becomes current again."""
 
 
 class FileRootSlot:

@@ -30,13 +30,13 @@ class ModuleIdentity:
     """A module's private keys."""
 
     signing: IdentityKey = field(repr=False)
-    """Signs as this module. It never changes."""
+    """The identity key, which signs as this module. It never changes."""
     sealing: RecipientKey = field(repr=False)
-    """Opens what is sealed to this module. Replaced when a domain key is dropped."""
+    """The key that opens data sealed to this module. It is replaced when a domain key is dropped."""
     slot: SlotKind
-    """Kind of root slot that protects both."""
+    """The kind of root slot that protects both keys."""
     device: Device | None = field(default=None, repr=False)
-    """Where the module has its domain keys; None if they are in memory."""
+    """The device that holds the module's domain keys; None if they are in memory."""
 
     @cached_property
     def id(self) -> ModuleId:
@@ -45,11 +45,11 @@ class ModuleIdentity:
 
     @cached_property
     def fingerprint(self) -> str:
-        """What people compare before they list the module in a domain."""
+        """The fingerprint that operators compare before they add the module to a domain."""
         return module_fingerprint(self.signing.public, self.published(self.sealing), self.slot)
 
     def published(self, sealing: RecipientKey) -> bytes:
-        """Return one of the module's sealing keys as the domain lists it: with the key of its device, if it has one."""
+        """Return a sealing key as the domain lists it: the public key, followed by the device's key if there is one."""
         return sealing.public if self.device is None else sealing.public + self.device.public_key
 
 
@@ -64,14 +64,14 @@ class MembershipRecord(msgspec.Struct, frozen=True, array_like=True):
     """The stored membership. Fields from ``promised`` on concern the successor of the installed token."""
 
     genesis: bytes
-    """Signed by all founders."""
+    """The genesis, signed by all founders."""
     predecessor: DomainState | None = None
     """State before the installed token; None at version 0."""
     predecessor_hash: bytes = b""
     token: bytes = b""
     """The installed domain token; empty at version 0."""
     promises: tuple[bytes, ...] = ()
-    """Promises of the installed token, of every member that had to promise it."""
+    """The promises for the installed token, from every member that had to give one."""
     retired: tuple[DomainKeyRetirement, ...] = ()
     offers: int = 0
     """Number of offers that this module has made."""
@@ -80,7 +80,7 @@ class MembershipRecord(msgspec.Struct, frozen=True, array_like=True):
     promised: bytes = b""
     """This module's promise; empty if there is none."""
     promised_token: bytes = b""
-    """The promised token. Kept because other members may never receive it from its sender."""
+    """The promised token. It is stored because its sender may never deliver it to the other members."""
     releases: tuple[bytes, ...] = ()
     """This module's releases."""
     abandoned: tuple[Bytes32, ...] = ()
@@ -100,20 +100,19 @@ MEMBERSHIP_RECORDS: Final[StrictCodec[MembershipRecord]] = StrictCodec(Membershi
 
 
 class StateStore:
-    """Holds the state and writes it. Owned by the event loop.
+    """Holds the module's state and writes it to disk. Owned by the event loop.
 
-    Changes are durable when a method returns. If the disk does not accept them, methods raise NotKept and change
-    nothing.
+    A change is durable when its method returns. If the write fails, the method raises NotKept and changes nothing.
     """
 
     def __init__(
         self, file: ModuleFile, identity: ModuleIdentity, offered: RecipientKey | None, record: MembershipRecord | None
     ) -> None:
-        """Take the state as it is on disk, or is about to be written."""
+        """Wrap the state that is on disk, or is about to be written."""
         self._file = file
         self.identity = identity
         self.offered = offered
-        """Private key of the last offer, until a token takes it up."""
+        """The private key of the last offer, until an installed token makes it the sealing key."""
         self.record = record
         """None while the module belongs to no domain."""
 
@@ -131,10 +130,10 @@ class StateStore:
         self._write(self.identity, offered, record)
 
     def renew(self, sealing: RecipientKey, record: MembershipRecord) -> None:
-        """Replace the sealing key and the root secret, and destroy the former ones.
+        """Replace the sealing key and the root secret, and destroy the previous ones.
 
-        Old copies of the module's file cannot be opened afterwards. Raises NoKeeper if the root secret cannot be
-        replaced now; then nothing is changed.
+        Old copies of the module's file cannot be opened afterwards. If the root secret cannot be replaced now, this
+        raises NoKeeper and changes nothing.
         """
         before, offered = self.identity, self.offered
         self._write(replace(before, sealing=sealing), None, record, renewed=True)

@@ -1,5 +1,5 @@
-"""What uses customers' keys, wherever they are: sealed under domain keys, or in a device.
+"""The code that uses customers' keys, whether they are sealed under domain keys or held in a device.
 
-``vault`` has the operations. ``key_tokens`` and ``handover`` open and seal keys that belong to their owners,
-``hsm_keys`` uses those that only a device has, and ``rsa_keys`` generates slow ones in advance.
+``vault`` has the cryptographic operations. ``key_tokens`` and ``handover`` seal and open suspended keys. ``hsm_keys``
+uses keys that exist only in devices, and ``rsa_keys`` generates RSA keys in advance.
 """

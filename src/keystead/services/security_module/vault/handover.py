@@ -1,7 +1,8 @@
 """Hands keys over to their owners (``spec/suspension.md``, section 6).
 
-The material of each version is encrypted under a random key, its *half*. The owner gets the ciphertext, and the service
-keeps the half. Until the owner has confirmed, the service keeps both.
+The material of each version is encrypted under a random key, the service's *half*. The owner gets the ciphertext, and
+the service stores the half, so neither can use the key alone. Until the owner confirms receipt, the service stores
+both, so that a lost response does not lose the key.
 """
 
 from collections.abc import Callable
@@ -33,14 +34,14 @@ class HandedOverTokens(Handover):
         material: Callable[[OpenedKey, int], Secret],
         token: Callable[[KeyMetadata, int, Secret], TokenChange],
     ) -> None:
-        """``material`` opens a key token, and ``token`` seals one."""
+        """Use the vault's functions: ``material`` opens a regular key token, and ``token`` seals one."""
         self._layer = TokenSealer(domain_keys, SealedClass.HANDED_OVER_KEY_TOKEN)
         self._randomness = randomness
         self._material = material
         self._usable_token = token
 
     def begin(self, key: OpenedKey) -> HandedOver:
-        """Return the sealed key, and the key tokens that can still repeat it; raises RecordError."""
+        """Return the sealed key for the owner, and key tokens that still contain a copy of it; raises RecordError."""
         tokens, versions = [], []
         for number in _numbers(key.metadata):
             binding, nonce = binding_of(key.metadata, number), self._randomness.token(NONCE)

@@ -1,6 +1,6 @@
-"""Customers' keys that only the domain's hardware security modules have (``spec/key-token.md``, section 6).
+"""Customers' keys that exist only in the domain's hardware security modules (``spec/key-token.md``, section 6).
 
-Each key is generated in one of them, and wrapped for the others. The copies are in its key token.
+Each key is generated in one device and wrapped for each of the others. Its key token contains the wrapped copies.
 """
 
 from collections import Counter, OrderedDict
@@ -20,17 +20,17 @@ from keystead.services.security_module.membership.domain_keys import DomainKeys
 from keystead.services.security_module.vault.key_tokens import binding_of
 
 CAPACITY: Final = 256
-"""Number of keys that stay open in the device. Opening one takes it milliseconds."""
+"""Number of keys that stay open in the device. Opening a key takes milliseconds."""
 _COPY: Final = ID_SIZE + DEVICE_KEY
 Place: TypeAlias = tuple[bytes, bytes]
-"""A key token, and what it is bound to."""
+"""A key token and its associated data."""
 
 
 class HsmKeys:
-    """Has customers' keys generated, opened and rewrapped in the module's device. Owned by the event loop."""
+    """Generates, opens and rewraps customers' keys in the module's device. Owned by the event loop."""
 
     def __init__(self, domain_keys: DomainKeys, device: Device | None, module: ModuleId) -> None:
-        """``device`` is None for a module that has its domain keys in memory, and so none of these keys."""
+        """Use ``device``. It is None for a module with its domain keys in memory, which cannot use these keys."""
         self._domain_keys = domain_keys
         self._device = device
         self._module = module
@@ -38,7 +38,7 @@ class HsmKeys:
         self._open: OrderedDict[Place, tuple[AccountId, DeviceKey]] = OrderedDict()
 
     def use_members(self, members: Iterable[ModuleId]) -> None:
-        """Give keys to the devices of these modules from now on, and close all keys, because the domain changed."""
+        """Wrap keys for the devices of these members from now on, and close all open keys."""
         self._members = tuple(sorted(members))
         while self._open:
             self._close(next(iter(self._open)))
@@ -52,7 +52,7 @@ class HsmKeys:
             key.wipe()
 
     def rewrap(self, key: OpenedKey, version: int) -> TokenChange:
-        """Return a version's token for the present members, under the newest domain key; raises what ``open`` does."""
+        """Rewrap a version's token for the current members, under the newest domain key. Raises as ``open`` does."""
         opened = self._opened((key.token(version), binding_of(key.metadata, version)), key.metadata)
         try:
             return self._token(key.metadata, version, opened)
@@ -74,7 +74,10 @@ class HsmKeys:
         return self._open[place][1]
 
     def _make_room(self) -> None:
-        """Close the least recently used key of the account with most keys, so that nobody fills the device alone."""
+        """Close the least recently used key of the account with the most open keys.
+
+        This stops one account from filling the device and pushing out the keys of others.
+        """
         ((largest, _),) = Counter(account for account, _ in self._open.values()).most_common(1)
         self._close(next(place for place, (account, _) in self._open.items() if account == largest))
 

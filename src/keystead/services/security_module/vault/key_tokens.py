@@ -1,4 +1,4 @@
-"""Key tokens whose content is sealed once more for the key's owner: their outer layer, under a domain key."""
+"""The outer layer, under a domain key, of key tokens whose content is also encrypted for the key's owner."""
 
 from typing import Protocol
 
@@ -49,5 +49,8 @@ class TokenSealer:
 
 
 def binding_of(metadata: KeyMetadata, version: int) -> bytes:
-    """Return what the key token of a version is bound to."""
+    """Return the associated data of a version's key token.
+
+    It stops the repository (T6) from moving key material to another account, region, key, version or usage (M9).
+    """
     return key_token.binding(metadata.account, metadata.region, metadata.key_id, version, metadata.usage)

@@ -1,8 +1,8 @@
-"""Generates RSA keys in advance: generating one takes as long as thousands of other operations (``docs/adr/0014``).
+"""Generates RSA keys in advance, because one takes as long as thousands of other operations (``docs/adr/0014``).
 
-The first request for a key of some size makes a background thread keep several ready, at the lowest priority. Unused
-keys wait in the arena, as protected as domain keys. If none is ready, the caller retries while another thread generates
-one.
+After the first request for a key size, a background thread at the lowest priority keeps a pool of such keys filled.
+They wait in secret memory, protected like domain keys. If the pool is empty, the caller retries while another thread
+generates a key.
 """
 
 import os
@@ -20,18 +20,19 @@ from keystead.primitives.digest import sha256
 from keystead.primitives.secret import Buffer, Secret, wipe
 
 READY: Final[Mapping[str, int]] = MappingProxyType({"RSA_2048": 8, "RSA_3072": 4, "RSA_4096": 2})
-"""Number of keys that are kept ready of each spec that was asked for."""
+"""Number of keys to generate in advance for each spec, once it has been requested."""
 _LARGEST: Final = 2560
 _LOWEST_PRIORITY: Final = 19
 AWAITED_PRIORITY: Final = 5
-"""Priority of the thread that generates keys for waiting callers. At the lowest priority, a busy host leaves it hardly
-any time.
+"""Niceness of the thread that generates keys for waiting callers.
+
+At the lowest priority, a busy host would starve it.
 """
 
 _REST: Final = 4
-"""No check for this many times the duration of the last one."""
+"""After validating a key, wait this many times as long as it took before validating another."""
 _REMEMBERED: Final = 64
-"""Number of verified keys that need no second check."""
+"""Number of validated keys whose digest is cached, so that they need no second check."""
 
 Job: TypeAlias = Callable[[], None]
 
@@ -56,7 +57,7 @@ class BackgroundWorker:
 
 
 class RsaKeys:
-    """Keys that are ready for use. Owned by the event loop; a job only fills the secret that it was given."""
+    """Pools of unused RSA keys. Owned by the event loop; a background job only fills the buffer that it was given."""
 
     def __init__(
         self, background: Callable[[Job], None] | None = None, awaited: Callable[[Job], None] | None = None
@@ -68,7 +69,7 @@ class RsaKeys:
         self._background = background
         self._awaited = awaited or background
         self._ready: dict[str, deque[tuple[Secret, int]]] = {}
-        """By spec, for those that were asked for."""
+        """The pool of each spec that has been requested."""
         self._under_way: set[str] = set()
         self._next_check = 0.0
         self._found_good: dict[bytes, None] = {}
@@ -98,15 +99,16 @@ class RsaKeys:
         return material
 
     def check(self, spec: str, private: Buffer) -> None:
-        """Raise FormatError unless this is a valid RSA key of this spec that was generated elsewhere.
+        """Raise FormatError unless this externally generated key is a valid RSA key of this spec.
 
-        A check blocks the module for up to a second, so the next one has to wait: until then it raises NotReady. Keys
-        that passed are remembered, so a retried request does not need a second check.
+        A check blocks the module for up to a second. A cooldown follows, during which this raises NotReady. Valid keys
+        are cached, so a retried request does not need a second check.
         """
         digest = sha256(spec.encode(), private)
         if digest in self._found_good:
             return
         began = monotonic()
+        # Stops a client (T2) from blocking the module with a stream of imports (L12).
         if began < self._next_check:
             raise NotReady("another RSA key was checked just now")
         try:

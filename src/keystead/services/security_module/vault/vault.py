@@ -1,7 +1,15 @@
-"""Cryptographic operations with customers' keys. Callers have checked that the request is allowed.
+"""Cryptographic operations with customers' keys. Callers must have authorized the request.
 
-Keys are stored outside as key tokens, sealed under domain keys. The vault decrypts them for one frame of requests and
-never returns a key in clear, except ``material`` for sealing it elsewhere and data keys that the customer requested.
+Keys are stored outside the module as key tokens, sealed under a domain key and bound to their account, region, key id,
+version and usage. To use a key, the vault opens its token, prepares the key for the cipher, and wipes the raw material.
+Prepared keys are cached for the current frame only: ``discard_prepared_keys`` runs after every message. The only cache
+that lasts longer has parsed tokens, which are still encrypted.
+
+A symmetric key never encrypts data directly. Each ciphertext has a random nonce, from which its own message key is
+derived (M10). The ciphertexts of a batch form a *series*: they share one message key and are numbered.
+
+The vault never returns a key in plaintext, except for data keys that the customer requested, and material that the
+caller seals under another key.
 """
 
 from collections import OrderedDict
@@ -50,23 +58,20 @@ from keystead.services.security_module.vault.key_tokens import TokenSealer, bind
 from keystead.services.security_module.vault.rsa_keys import RsaKeys
 
 MATERIAL: Final = SECRET_SIZES["SYMMETRIC_DEFAULT"]
-"""Size of a symmetric key."""
 CAPACITY: Final = 4096
-"""Number of parsed key tokens in the cache."""
 _SERIES_LEVEL: Final = 2
-"""The format level that series came with."""
+"""The format level that introduced series of ciphertexts."""
 _MOST_NONCES: Final = 64
-"""Nonces that are drawn at once."""
 _WIPED: Final = bytes(MATERIAL)
 KeyTokenParts: TypeAlias = tuple[DomainKeyId, bytes, bytes, bytes]
-"""Domain key, nonce, sealed material, and what it is bound to."""
+"""The domain key id, nonce, sealed material and associated data of a key token."""
 
 
 class _Series:
-    """Ciphertexts of one batch under one version of a key. They share a message key, and have a number each."""
+    """The ciphertexts of one batch under one key version. They share a message key, and each has its own number."""
 
     def __init__(self, key: Key, header: bytes, nonce: bytes) -> None:
-        """``header`` is that of every blob; ``nonce`` was never used with this key."""
+        """Start a series. Every blob begins with ``header``; ``nonce`` must never have been used with this key."""
         self._key = MessageKey(key, Label.CIPHERTEXT_SERIES, nonce)
         self._begin = header + nonce
         self._numbers = count()
@@ -97,7 +102,7 @@ class SuspendedTokens:
     def open(self, key: OpenedKey, version: int, under: PreparedKey) -> Secret:
         """Return the material of a version, which the caller wipes.
 
-        Raises SealError if ``under`` is not the owner's key, RecordError if the outer layer does not open.
+        Raises SealError if ``lock_key`` is not the owner's key, and RecordError if the outer layer does not open.
         """
         with self._layer.open(key, version) as content:
             locked = bytes(content.view)
@@ -130,11 +135,11 @@ class DomainVault:
         self._symmetric_keys: dict[tuple[bytes, bytes], Key] = {}
         self._private_keys: dict[tuple[bytes, bytes], PrivateKey] = {}
         self._message_keys: dict[tuple[Key, bytes], MessageKey] = {}
-        """Of series that were decrypted for the present message, by key and nonce."""
+        """The message keys of the series that the current message has decrypted, by key and nonce."""
         self._series: dict[Key, _Series] | None = None
-        """Those of the present batch; None outside of batches."""
+        """The series of the current batch, by key; None outside a batch."""
         self._nonces: list[bytes] = []
-        """Drawn for the present message, and not used yet."""
+        """Unused random nonces, drawn for the current message."""
         self._draw = 1
         self.permitted_level = PermittedLevel()
         """The format level of the records that may be written."""
@@ -155,7 +160,7 @@ class DomainVault:
         self.discard_prepared_keys()
 
     def discard_prepared_keys(self) -> None:
-        """Drop the keys that were prepared for the present message."""
+        """Discard the keys that were prepared for the current message."""
         self._domain_keys.discard_prepared_keys()
         self._symmetric_keys.clear()
         self._private_keys.clear()
@@ -163,7 +168,10 @@ class DomainVault:
         self._discard_nonces()
 
     def encryptor(self, key: OpenedKey, encryption_context: Mapping[str, str]) -> Callable[[Buffer], bytes]:
-        """Return a function that returns the ciphertext blob of a plaintext, for as many as one request has."""
+        """Return a function that encrypts a plaintext to a ciphertext blob.
+
+        It may be called repeatedly within a request.
+        """
         metadata = key.metadata
         version = metadata.newest.number
         ready = self._symmetric_key(key, version)
@@ -200,6 +208,8 @@ class DomainVault:
             opening = self._message_keys.get((ready, blob.nonce)) or self._message_keys.setdefault(
                 (ready, blob.nonce), message_key(ready, Label.CIPHERTEXT_SERIES, blob.nonce)
             )
+        # Authenticates the key id, version and encryption context, so a caller cannot decrypt under a context that a
+        # policy allows but the ciphertext does not have.
         open_into(opening, blob.sealed, blob.aad(encryption_context), memoryview(plaintext), blob.number or 0)
         return plaintext
 
@@ -253,10 +263,12 @@ class DomainVault:
         return _identified(metadata.spec, metadata.key_id, secret)
 
     def received(self, spec: KeySpec, key_id: KeyId, secret: Secret) -> vault.Material:
-        """Return material that another domain sent; raises FormatError if it is not of this spec."""
+        """Validate key material that another domain sent; raises FormatError if it does not match the spec."""
         if len(secret) not in material_sizes(spec):
             raise FormatError("material of the wrong size")
         if kind(spec) == "pair":
+            # Keys are not validated again when they are used, so a malformed private key must never get into a key
+            # token.
             check = self._rsa_keys.check if spec in private_keys.RSA_BITS else private_keys.check
             check(spec, secret.view)
         return _identified(spec, key_id, secret)
@@ -376,16 +388,17 @@ class DomainVault:
         return self._rewrapped(key, PENDING, version)
 
     def _discard_nonces(self) -> None:
-        """Forget what was drawn for encryption, before other content is encrypted than a copy of this process has.
+        """Discard the nonces drawn in advance, before a freshly generated secret is encrypted.
 
-        Such copies, for instance of a virtual machine, draw different secrets, but had the same nonces from before.
+        A clone of this process, such as a copied virtual machine, generates different secrets but has the same unused
+        nonces. Encrypting both secrets under one nonce would reuse a message key.
         """
         self._nonces.clear()
         self._draw = 1
         self._series = None
 
     def _nonce(self) -> bytes:
-        """Return a random nonce. A message with many encryptions draws them together: each draw is a system call."""
+        """Return a random nonce. Nonces are drawn in growing batches, because each draw is a system call."""
         if not self._nonces:
             drawn = self._randomness.token(NONCE * self._draw)
             self._nonces = [drawn[start : start + NONCE] for start in range(0, len(drawn), NONCE)]
@@ -436,11 +449,13 @@ class DomainVault:
         return found
 
     def _opened(self, key: OpenedKey) -> Secret:
-        """Return the newest version's material."""
         return self.material(key, key.metadata.newest.number)
 
     def _opened_ready(self, key: OpenedKey, version: int, place: tuple[bytes, bytes]) -> PreparedKey:
-        """Return the prepared key. The material itself is in one reused buffer that is wiped here."""
+        """Open a key token and prepare its key.
+
+        The raw material passes through one reused buffer, which is wiped here.
+        """
         material = self._in_clear
         try:
             domain_key, nonce, sealed, aad = self._tokens.get(place) or self._token(key, version, place)
