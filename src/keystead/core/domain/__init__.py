@@ -1,5 +1,8 @@
-"""The life of a domain, as values and decisions: who belongs to it, who may change it, and how.
+"""The life cycle of a domain, as values and pure functions: who belongs to it, who may change it, and how.
 
-``state`` says what a domain is, ``genesis`` how it begins, ``change_request`` what may be asked, ``quorum`` who must
-have signed, ``succession`` whether one domain token may follow another, and ``promise`` that no other will.
+``state`` defines a domain, and ``genesis`` its first version. ``change_request`` lists the possible changes, and
+``changes`` applies them. ``quorum`` decides who must sign. ``succession`` verifies that one domain token may follow
+another, and ``promise`` ensures that no second token does. Start with ``succession``.
+
+In comments, T1, M1 and L1 and so on are the attackers, mitigations and limits of ``docs/threat-model.md``.
 """

@@ -1,4 +1,4 @@
-"""How close a change request is to its quorum."""
+"""Reports how close a change request is to its quorum."""
 
 import msgspec
 
@@ -12,7 +12,7 @@ from keystead.identifiers import OperatorId
 
 
 class ApprovalProgress(msgspec.Struct, frozen=True):
-    """The signatures that a request has, and those that it can still get."""
+    """The operators who have signed a request, and those who still can."""
 
     signers: frozenset[OperatorId]
     is_quorum: bool
@@ -24,7 +24,7 @@ def approval_progress(
 ) -> ApprovalProgress:
     """Evaluate the signatures of a request for the current state.
 
-    Raises what ``succession.approve`` raises except QuorumNotMet, and what ``change_preview.preview_state`` raises.
+    Errors of ``succession.verify_request``, except QuorumNotMet, and of ``change_preview.preview_state`` pass through.
     """
     signers = verify_signers(state, approved)
     after = None if isinstance(request.change, WITHOUT_TOKEN) else preview_state(state, request)

@@ -1,6 +1,6 @@
 """Describes what a change request would change, for the operators who sign it.
 
-The description is derived from the bytes that they sign.
+The description is derived from the bytes that they sign, so the request's author cannot misrepresent it.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -81,25 +81,25 @@ class ChangePreview(msgspec.Struct, frozen=True):
     """Everything that a request changes."""
 
     what: str
-    """A summary in one line."""
+    """A one-line summary."""
     sections: tuple[Section, ...]
     warnings: tuple[str, ...]
     """Irreversible effects and weakened rules."""
     comparisons: tuple[Comparison, ...]
-    """What people compare before they sign."""
+    """The fingerprints that operators compare before they sign."""
 
 
 def kind_label(kind: RequestKind) -> str:
-    """Return the name of a kind of request on the command line."""
+    """Return the name that the command line uses for a kind of request."""
     return kind.name.lower().replace("_", "-")
 
 
 def preview_change(
     before: DomainState, request: change_request.ChangeRequest, history: HostHistory = NO_HISTORY
 ) -> ChangePreview:
-    """Describe what a request changes in a state; ``history`` matters only for the removal of hosts.
+    """Describe how a request changes a state. ``history`` matters only for the removal of hosts.
 
-    Raises what ``succession.apply`` raises if the request does not apply to the state.
+    If the request does not apply to the state, the errors of ``succession.apply_request`` pass through.
     """
     warnings = (*_warnings(before, request.change), *_warn_of_unassigned(before, request.change, history))
     what = _summary(before, request.change)
@@ -111,7 +111,7 @@ def preview_change(
 
 
 def state_warnings(state: DomainState) -> tuple[str, ...]:
-    """Return warnings about a state itself, however the domain got there."""
+    """Return the warnings that apply to a state, regardless of the change that led to it."""
     warnings = (_MEMORY_ONLY,) if state.is_memory_only else ()
     if len(state.members) > 1:
         return warnings
@@ -120,7 +120,7 @@ def state_warnings(state: DomainState) -> tuple[str, ...]:
 
 
 def final_loss_warnings(state: DomainState) -> tuple[str, ...]:
-    """Return a warning if the loss of one operator's key would end all changes of the domain."""
+    """Return a warning if losing a single operator's key would prevent all further changes of the domain."""
     needed = indispensable(state.rules.constitutional)
     if not needed:
         return ()
@@ -133,9 +133,9 @@ def final_loss_warnings(state: DomainState) -> tuple[str, ...]:
 
 
 def preview_state(before: DomainState, request: change_request.ChangeRequest) -> DomainState:
-    """Return the state after the request; a new domain key has a placeholder as its commitment.
+    """Return the state after the request. A new domain key gets a placeholder as its commitment.
 
-    Raises what ``succession.apply`` raises.
+    Errors of ``succession.apply_request`` pass through.
     """
     return apply(before, request, {new_domain_key_id(request): _COMMITMENT_TO_COME})
 
@@ -175,13 +175,13 @@ def describe_operator(operator: Operator) -> str:
 
 
 def describe_domain_key(entry: DomainKeyEntry, state: DomainState) -> str:
-    """Describe a domain key in one line: id, first version and standing."""
+    """Describe a domain key in one line: id, first version and status."""
     newest = ", encrypts new data" if entry.id == state.newest else ""
     return f"{short_id(entry.id)}  since version {entry.since}  {entry.standing.name.lower()}{newest}"
 
 
 def describe_holder(holder: Holder, state: DomainState) -> str:
-    """Describe a sealing key in one line: module, digest, slot, versions and fate."""
+    """Describe a sealing key in one line: module, digest, slot, versions and status."""
     name = module_label(holder.module, state)
     until = f" to {holder.until - 1}" if holder.until else ""
     versions = f"versions {holder.since}{until}" if until else f"since version {holder.since}"
@@ -312,7 +312,7 @@ def _warnings(before: DomainState, change: change_request.DomainChange) -> Itera
 def _warn_of_unassigned(
     before: DomainState, change: change_request.DomainChange, history: HostHistory
 ) -> Iterator[str]:
-    """Yield a warning if hosts are removed, and something stays that may run on one of them."""
+    """Yield a warning if hosts are removed while a module or service that may run on one of them remains."""
     if not isinstance(change, change_request.RemoveHost) or not before.operators_with(Permission.LINK):
         return
     leaving = {*change.members, *change.operators}
@@ -409,4 +409,4 @@ _FURTHER_WARNINGS: Final[Mapping[type[change_request.DomainChange], Callable[[Do
     change_request.RemoveHost: _removal_warnings,
     change_request.RemoveMember: _removal_warnings,
 }
-"""What depends on the content of a change."""
+"""The functions that yield warnings which depend on the content of a change."""

@@ -1,7 +1,7 @@
 """Change requests, and the operators' signatures on them.
 
-A request names the domain, the domain token that it changes, and one change. Operators sign its bytes as SSHSIG, for
-example with ``ssh-keygen -Y sign``. A signature is valid for this request and this token only.
+A request names the domain, the domain token that it changes, and one change. Operators sign its bytes in the SSHSIG
+format, for example with ``ssh-keygen -Y sign``. A signature is valid only for this request and this token.
 """
 
 from collections.abc import Iterable
@@ -20,7 +20,7 @@ from keystead.primitives.openssh import OperatorKey, is_over_sha512
 NAMESPACE: Final = "keystead.change-request.v1"
 PURPOSE: Final = "keystead change request"
 MAX_OPERATORS_OF_ONE_HOST: Final = 8
-"""Below format level 4, this is also the limit of a request that removes several hosts."""
+"""Below format level 4, this limit also applies to a request that removes several hosts."""
 
 
 class AddDomainKey(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.ADD_DOMAIN_KEY)):
@@ -70,7 +70,7 @@ class DropDomainKey(msgspec.Struct, frozen=True, array_like=True, tag=int(Reques
 
     key: Bytes16
     offers: tuple[bytes, ...]
-    """One from each remaining member (``offer``), sorted by member id."""
+    """One offer from each remaining member, sorted by member id."""
     parked: tuple[Bytes16, ...]
     """Members that are removed because they made no offer, sorted by id."""
 
@@ -102,7 +102,7 @@ class RenewHolder(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestK
 
 
 class RecordDestruction(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.RECORD_DESTRUCTION)):
-    """Record a module's statement that it destroyed its former sealing keys."""
+    """Record a module's statement that it destroyed its previous sealing keys."""
 
     attestation: bytes
 
@@ -119,11 +119,10 @@ class DamagedKey(msgspec.Struct, frozen=True, array_like=True):
     key: str
     """The key's ARN."""
     versions: tuple[Annotated[int, Meta(ge=0)], ...]
-    """Versions whose key tokens are damaged, sorted. Empty if the metadata record is damaged, which loses the whole
-    key."""
+    """Sorted versions with a damaged key token. Empty if the metadata record is damaged, which loses the whole key."""
 
     def __post_init__(self) -> None:
-        """Reject a text that is not a key's ARN, and versions that are unsorted or duplicated."""
+        """Reject a string that is not a key ARN, and versions that are unsorted or duplicated."""
         if key_id_from_arn(self.key) is None or list(self.versions) != sorted(set(self.versions)):
             raise ValueError("a damaged key needs a valid ARN, and sorted versions without duplicates")
 
@@ -134,7 +133,7 @@ class DamagedKey(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def key_id(self) -> KeyId:
-        """Return the key's id."""
+        """The key's id."""
         return KeyId(self.key.rpartition("/")[2])
 
 
@@ -158,10 +157,11 @@ class AddHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.
     operators: Annotated[tuple[Operator, ...], Meta(min_length=1, max_length=MAX_OPERATORS_OF_ONE_HOST)]
     """Sorted by id. None of them may govern the domain."""
     further: Annotated[tuple[Member, ...], Meta(max_length=63)] = ()
-    """The host's other modules, sorted by id. Left out if there are none (``shorten_host``)."""
+    """The host's other modules, sorted by id. The encoding omits this field if it is empty."""
 
     def __post_init__(self) -> None:
-        """Reject operators that are unsorted, duplicated, or could sign change requests, and such modules."""
+        """Reject unsorted or duplicated operators and modules, and operators that could sign change requests."""
+        # Stops a joining host from gaining a vote in the quorum through one of its services.
         listed = [operator.id for operator in self.operators]
         if listed != sorted(set(listed)) or any(Permission.GOVERN in one.permissions for one in self.operators):
             raise ValueError("a host's operators must be sorted, without duplicates, and may not govern the domain")
@@ -176,34 +176,34 @@ class AddHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.
 
 
 def shorten_host(written: list[Any]) -> None:
-    """Remove the further modules from the fields of a new host if there are none, since version 0.2 knew only one."""
+    """Omit an empty list of other modules from an encoded AddHost, because version 0.2 has no such field."""
     if not written[-1]:
         written.pop()
 
 
 class RemoveHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.REMOVE_HOST)):
-    """Remove hosts: their security modules, and the operators of their services permanently, with one approval.
+    """Remove hosts with one approval: their security modules and, permanently, the operators of their services.
 
-    Routine rules that name these operators do without them.
+    These operators are also removed from the routine rules that name them.
     """
 
     members: Annotated[tuple[Bytes16, ...], Meta(max_length=64)]
-    """Sorted. There are none if they have left before, as by a recovery."""
+    """Sorted module ids. Empty if the modules have already left, for example in a recovery."""
     operators: Annotated[tuple[Bytes16, ...], Meta(max_length=64)]
-    """Sorted."""
+    """Sorted operator ids."""
     lost: bool = False
     """Whether the quorum declares that the modules are destroyed and will never run again."""
 
     def __post_init__(self) -> None:
         """Reject ids that are unsorted or duplicated, and a request that removes nothing."""
         if not self.members and (self.lost or not self.operators):
-            raise ValueError("a host without modules has operators, and no module to declare lost")
+            raise ValueError("a request that removes no module must remove an operator, and cannot declare a loss")
         if any(list(ids) != sorted(set(ids)) for ids in (self.members, self.operators)):
             raise ValueError("ids must be sorted, without duplicates")
 
 
 class ChangePlacement(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.CHANGE_PLACEMENT)):
-    """Replace the attributes of modules and operators, and what the domain demands."""
+    """Replace the attributes of modules and operators, and the attributes that the domain requires."""
 
     placement: Placement
 
@@ -245,7 +245,7 @@ class ChangeRequest(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def kind(self) -> RequestKind:
-        """Return the kind of request."""
+        """The kind of request."""
         return KINDS[type(self.change)]
 
 
@@ -300,9 +300,9 @@ APPROVED_CODEC: Final[DocumentCodec[ApprovedRequest]] = DocumentCodec(
 
 
 def format_level(approved: ApprovedRequest) -> int:
-    """Return the first format level whose processes read this request and verify it; raises FormatError.
+    """Return the lowest format level whose processes can read and verify this request; raises FormatError.
 
-    Everybody who follows the domain does, since domain tokens contain the request.
+    Every process that follows the domain must do so, because domain tokens contain the request.
     """
     change = CODEC.decode(approved.request).change
     if isinstance(change, RemoveHost) and len(change.operators) > MAX_OPERATORS_OF_ONE_HOST:
@@ -323,7 +323,7 @@ def format_level(approved: ApprovedRequest) -> int:
 
 
 def one_each(signatures: Iterable[OperatorSignature]) -> tuple[OperatorSignature, ...]:
-    """Return one signature of each operator, since more do not count."""
+    """Return one signature per operator. Additional ones do not count toward the quorum."""
     return tuple({signature.operator: signature for signature in signatures}.values())
 
 

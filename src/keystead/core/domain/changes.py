@@ -1,4 +1,8 @@
-"""Applies a change to the state of a domain, with one function for each kind of change."""
+"""Applies a change to the state of a domain, with one function for each kind of change.
+
+The functions are deterministic. Every verifier recomputes the next state with them, and compares it with the state in
+the token. They do not check signatures; ``succession`` does.
+"""
 
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, TypeAlias
@@ -42,17 +46,17 @@ def apply_change(before: DomainState, request: change_request.ChangeRequest, com
 
 
 def _check_domain_keys_reach_all(before: DomainState, after: DomainState) -> None:
-    """Raise StateMismatch if nobody could give the domain keys to a member that has no device for them."""
+    """Raise StateMismatch if no member could give the domain keys to a member that has no device."""
     in_memory = [member for member in after.members if not member.device_key]
     if in_memory and not any(member.role is MemberRole.ACTIVE and before.member(member.id) for member in in_memory):
         raise StateMismatch(
-            f"the domain keys would be in devices alone, which do not give them to {in_memory[0].name}: "
+            f"the domain keys would be only in devices, which cannot export them to {in_memory[0].name}: "
             "every member needs its domain keys in a device, or one more active member has to have them in memory"
         )
 
 
 def _check_attributes(after: DomainState) -> None:
-    """Raise StateMismatch if a party lacks an attribute that the domain demands of all."""
+    """Raise StateMismatch if a module or operator lacks an attribute that the domain requires (M38)."""
     placement = after.placement
     governing = after.operators_with(Permission.GOVERN).values()
     for demanded, parties in ((placement.of_modules, after.members), (placement.of_operators, governing)):
@@ -87,6 +91,7 @@ def _with_host(before: DomainState, change: change_request.AddHost, predecessor:
     for member in change.members:
         after = _with_member(after, change_request.AddMember(member), predecessor)
     for operator in change.operators:
+        # Stops a joining host from changing the name or permissions of an existing operator.
         if before.operator(operator.id) is not None:
             raise StateMismatch("an operator of the host is already listed: each host has keys of its own")
         after = _with_operator(after, change_request.AddOperator(operator), predecessor)
@@ -119,9 +124,10 @@ def _without_host(before: DomainState, change: change_request.RemoveHost, predec
 
 
 def may_lose_hsm_keys(before: DomainState, leaving: Collection[bytes]) -> bool:
-    """Whether customers' keys may be in no device any more once these members have left.
+    """Whether some customers' keys may no longer be in any device once these members have left.
 
-    A key is in the devices that belonged to the domain when it was sealed last, so after a rotation in all of them.
+    A key is in the devices that belonged to the domain when the key was last sealed. After a rotation of the domain
+    key, it is therefore in all of them.
     """
     if not all(member.device_key for member in before.members):
         return False  # such a domain has no customers' keys in devices
@@ -144,6 +150,7 @@ def _without(before: DomainState, module: ModuleId) -> DomainState:
 
 def _with_operator(before: DomainState, change: change_request.AddOperator, _: bytes) -> DomainState:
     added = change.operator
+    # A removed operator's key may be compromised, so it can never be added again.
     if added == before.operator(added.id) or added.id in before.former:
         raise StateMismatch("the operator is unchanged, or was removed permanently")
     others = (operator for operator in before.operators if operator.id != added.id)
@@ -193,7 +200,7 @@ def _with_key_reinstated(before: DomainState, change: change_request.ReinstateDo
 def _with_standing(before: DomainState, key: DomainKeyId, standing: Standing) -> DomainState:
     entry = before.domain_key(key)
     if entry is None or entry.standing is standing:
-        raise StateMismatch("there is no such domain key, or it already has this standing")
+        raise StateMismatch("there is no such domain key, or it already has this status")
     keys = tuple(_replace(key, standing=standing) if key is entry else key for key in before.domain_keys)
     return _replace(before, domain_keys=keys)
 
@@ -207,9 +214,11 @@ def _with_key_dropped(before: DomainState, change: change_request.DropDomainKey,
     after = before
     for parked in change.parked:
         after = _without(after, ModuleId(parked))
+    # Stops a minority of members from parking the others and continuing as a fork.
     if 2 * len(after.active) <= len(before.active):
         raise StateMismatch("a drop must keep a majority of the active members: remove lost members first")
     renewed = [member_with_offer(after, predecessor, change.key, offer) for offer in change.offers]
+    # A member that kept its old sealing key could recover the dropped key from an old token.
     _check_offering(after, renewed)
     for member in renewed:
         after = _with_renewed(after, member)
@@ -258,6 +267,7 @@ def _keeps_its_keys(before: DomainState, member: Member) -> bool:
     known = before.member(member.id)
     if known is None:
         return False
+    # Stops a recovery request from redirecting a known member's domain keys to another sealing key.
     if (known.sealing, known.slot) != (member.sealing, member.slot):
         raise StateMismatch("a recovery cannot change the sealing key of a remaining member")
     return True
@@ -265,6 +275,7 @@ def _keeps_its_keys(before: DomainState, member: Member) -> bool:
 
 def _with_destruction(before: DomainState, change: change_request.RecordDestruction, _: bytes) -> DomainState:
     module, version = destruction.verify_attestation(before.domain, change.attestation)
+    # Stops a module from attesting in advance to the destruction of keys that it has yet to use.
     if version > before.version:
         raise StateMismatch("the attestation is for a future version")
     return _replace(before, holders=mark_destroyed(before.holders, module, version))

@@ -1,6 +1,7 @@
-"""What people compare before they approve a change: fingerprints of all that others have contributed to it.
+"""The fingerprints that operators compare before they approve a change that adds keys or a host.
 
-Whoever makes a key or a host prints the same fingerprint there. So nobody can replace anything on the way.
+The command that creates a key or a host prints the same fingerprint. Comparing the two stops an attacker from
+substituting a key on its way to the signers (M39).
 """
 
 from collections.abc import Iterator
@@ -19,7 +20,7 @@ _HOST: Final[DocumentCodec[change_request.AddHost]] = DocumentCodec(
 
 
 class Comparison(msgspec.Struct, frozen=True):
-    """A fingerprint that must be the same here and where it was first printed."""
+    """A fingerprint that must match the one printed where the key or host was created."""
 
     what: str
     fingerprint: str
@@ -33,7 +34,7 @@ def document_fingerprint(document: bytes) -> str:
 
 
 def host_fingerprint(change: change_request.AddHost) -> str:
-    """Return the fingerprint of a new host, over all that a quorum approves: its modules, and its services' keys."""
+    """Return the fingerprint of a new host. It covers all that a quorum approves: its modules and service keys."""
     return document_fingerprint(_HOST.encode(change))
 
 
@@ -43,7 +44,7 @@ def operator_fingerprint(operator: Operator) -> str:
 
 
 def comparisons(change: change_request.DomainChange, before: DomainState | None = None) -> Iterator[Comparison]:
-    """Yield what to compare before this change is approved. What the domain had before needs no comparison."""
+    """Yield the fingerprints to compare before approving a change. Keys already in the domain need no check."""
     match change:
         case change_request.AddMember(member):
             yield _module(member)
@@ -55,7 +56,7 @@ def comparisons(change: change_request.DomainChange, before: DomainState | None 
             yield Comparison(what, operator_fingerprint(operator), "ssh-keygen -l, where the key was made")
         case change_request.Recover(members):
             yield from (_module(one) for one in members if before is None or before.member(one.id) is None)
-        case _:  # contains no keys, or only such as modules have signed
+        case _:  # the change contains no keys, or only keys that modules have signed
             pass
 
 

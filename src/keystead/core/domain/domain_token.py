@@ -2,9 +2,9 @@
 
     token = [purpose, version, body, MAC over the body under the random key, issuer's signature over body and MAC]
 
-The body has the state, the domain keys encrypted under a random key, that random key sealed to each member, and the
-approved change request. The MAC shows members, who can open the random key, that the encrypted keys belong to this
-state. The signature shows everyone which module made the token.
+The body contains the state, the domain keys encrypted under a random key, that random key sealed to each member, and
+the approved change request. Members can open the random key, so the MAC proves to them that the encrypted keys belong
+to this state. The signature proves to everyone which module issued the token.
 """
 
 from typing import Annotated, Any, Final
@@ -49,7 +49,7 @@ class TokenBody(msgspec.Struct, frozen=True, array_like=True):
     sealed_keys: tuple[SealedDomainKey, ...]
     """In the order of the state's domain keys."""
     packages: tuple[Package, ...]
-    """One for each of ``recipients``, in their order."""
+    """One package for each member that ``list_recipients`` returns, in that order."""
 
 
 class DomainToken(msgspec.Struct, frozen=True, array_like=True):
@@ -69,11 +69,11 @@ CODEC: Final[DocumentCodec[DomainToken]] = DocumentCodec(DomainToken, "keystead 
 
 
 def recipients(state: DomainState, change: DomainChange) -> tuple[Member, ...]:
-    """Return the members to which a token with this change seals the domain keys, in the state's order.
+    """Return the members that a token with this change seals the domain keys to, in the state's order.
 
-    New active members are excluded: another member hands them the keys once the token is installed. So a module that
-    was approved but never joined has no keys. After a recovery, and for a new recovery member, nobody could hand over
-    the keys, so the token contains them.
+    New active members are excluded: another member hands them the keys once the token is installed. A module that was
+    approved but never joined therefore has no keys. After a recovery, and for a new recovery member, no member could
+    hand over the keys, so the token contains them (L14).
     """
     added = (change.member,) if isinstance(change, AddMember) else change.members if isinstance(change, AddHost) else ()
     newcomers = {member.id for member in added if member.role is MemberRole.ACTIVE}

@@ -1,7 +1,7 @@
 """The genesis: the document that creates a domain, signed by all its members and operators.
 
-The hash of its body is the domain's id and the only root of trust: a new module joins no domain except the one whose id
-its own configuration pins.
+The hash of its body is the domain's id and the only root of trust. A new module joins only the domain whose id its own
+configuration pins (M13).
 """
 
 from collections.abc import Iterable
@@ -110,6 +110,8 @@ def sign_as_member(genesis_body: bytes, member: bytes, identity: IdentityKey) ->
 def verify_operators(genesis_body: bytes, signatures: tuple[OperatorSignature, ...]) -> DomainState:
     """Return version 0 of the state if all operators signed the body; raises SignatureError."""
     state = initial_state(genesis_body)
+    # No quorum rule is in force yet, so everyone must sign. This stops a founder from listing others under rules that
+    # they never saw.
     if [signature.operator for signature in signatures] != [operator.id for operator in state.operators]:
         raise SignatureError("not all operators signed the genesis")
     for operator, signature in zip(state.operators, signatures, strict=True):

@@ -1,6 +1,8 @@
-"""Tracks every sealing key to which domain keys were ever sealed, and whether its private key still exists.
+"""Tracks every sealing key that domain keys were ever sealed to, and whether its private key still exists.
 
-A domain key is gone only when all these private keys are destroyed. So entries are never removed.
+Old domain tokens are public, and each opens with the sealing keys of its time. A dropped domain key is therefore gone
+only when all of these private keys are destroyed. Receipts of shredding rely on this list, so entries are never
+removed.
 """
 
 from collections.abc import Iterable, Mapping
@@ -23,8 +25,8 @@ from keystead.primitives.signatures import IdentityKey, IdentityPublic, verify
 class DestructionAttestation(msgspec.Struct, frozen=True, array_like=True):
     """A module's signed statement that it destroyed the sealing keys that it had before a version of the domain.
 
-    It contains the module's public keys, because the domain keeps none of removed members. The module's id is derived
-    from them.
+    The statement contains the module's public keys, because the domain does not store those of removed members. The
+    module's id is derived from them.
     """
 
     domain: Bytes32
@@ -52,6 +54,7 @@ def verify_attestation(domain: bytes, encoded: bytes) -> tuple[ModuleId, int]:
     if attestation.domain != domain:
         raise StateMismatch("the attestation is for another domain")
     identity = IdentityPublic(ed25519=attestation.ed25519, mldsa65=attestation.mldsa65)
+    # The id comes from the signing keys, so a module can attest only to the destruction of its own keys.
     module = module_id(identity)
     verify(identity, Label.DESTRUCTION, _signed_content(domain, attestation.version, module), attestation.signature)
     return module, attestation.version
@@ -63,7 +66,7 @@ def _signed_content(domain: bytes, version: int, module: ModuleId) -> bytes:
 
 @unique
 class HolderEvent(Enum):
-    """What happens to a sealing key."""
+    """An event that changes the status of a sealing key."""
 
     REPLACED = "replaced by an offer"
     REPLACED_OFFLINE = "replaced by a recovery member's offer"
@@ -78,7 +81,7 @@ TRANSITIONS: Final[Mapping[tuple[Fate, HolderEvent], Fate]] = {
     (Fate.RENEWED, HolderEvent.MEMBER_LEFT): Fate.OUTSTANDING,
     (Fate.OUTSTANDING, HolderEvent.ATTESTED): Fate.DESTROYED,
 }
-"""How the fate of a sealing key changes."""
+"""The next status of a sealing key, by its current status and the event."""
 
 
 def new_holder(member: Member, version: int) -> Holder:
@@ -90,16 +93,17 @@ def add_holders(holders: tuple[Holder, ...], members: Iterable[Member], version:
     """Add the members' sealing keys; raises StateMismatch if one was ever used before."""
     fresh = tuple(new_holder(member, version) for member in members)
     known = [holder.sealing for holder in (*holders, *fresh)]
+    # Reusing a sealing key would keep old tokens readable after the key was reported as destroyed.
     if len(known) != len(set(known)):
         raise StateMismatch("the sealing key was used before: give the module a new one")
     return holders + fresh
 
 
 def renew_holder(holders: tuple[Holder, ...], member: Member, version: int) -> tuple[Holder, ...]:
-    """Record that the member replaced its sealing key with the current one.
+    """Record that the member has replaced its sealing key with the one in ``member``.
 
-    An active member must install the new version and destroy the old key. Nobody waits for a recovery member to do
-    that, so its old key is outstanding until it attests the destruction.
+    An active member must install the new version, which destroys the old key. The domain does not wait for a recovery
+    member to do so, and its old key is outstanding until it attests to the destruction.
     """
     event = HolderEvent.REPLACED if member.role is MemberRole.ACTIVE else HolderEvent.REPLACED_OFFLINE
     ended = tuple(_ended(holder, version, event) if _is_listed(holder, member.id) else holder for holder in holders)
@@ -107,16 +111,16 @@ def renew_holder(holders: tuple[Holder, ...], member: Member, version: int) -> t
 
 
 def end_holders(holders: tuple[Holder, ...], module: ModuleId, version: int) -> tuple[Holder, ...]:
-    """Record that a member left.
+    """Record that a member has left the domain.
 
-    Its former keys are outstanding. That includes a key that the previous version replaced, because nothing proves that
+    Its sealing key becomes outstanding. So does a key that the previous version replaced, because nothing proves that
     the member installed that version and destroyed the key.
     """
     return tuple(_left(holder, version) if holder.module == module else holder for holder in holders)
 
 
 def joined(holders: tuple[Holder, ...], module: ModuleId) -> int:
-    """Return the version with which a member joined, the last time that it did."""
+    """Return the version in which a member most recently joined the domain."""
     since = None
     for holder in reversed(holders):
         if holder.module == module and holder.until in {0, since}:

@@ -1,8 +1,9 @@
 """Decides which modules and services of a domain belong to which host.
 
-The state of a domain has no hosts, only their links. What arrived with a host, in the genesis or in an ``AddHost``
-request, belongs to it under any name. What was added on its own belongs to a host only if it is named ``HOST-ROLE`` or
-``HOST-module-N``. Nothing else is guessed, because a removed service can never be added again.
+The state of a domain lists no hosts, only their links. A module or service that was added with a host, in the genesis
+or in an ``AddHost`` request, belongs to that host whatever its name. One that was added separately belongs to a host
+only if it is named ``HOST-SERVICE`` or ``HOST-module-N``. Nothing else is guessed, because a removed service can never
+be added again.
 """
 
 import re
@@ -22,7 +23,7 @@ _SERVICE_SUFFIX: Final = "-(coordinator|authentication|cryptography|storage|iden
 
 
 class HostHistory(msgspec.Struct, frozen=True):
-    """How modules and operators came into a domain. Without a history, only names count."""
+    """How modules and operators were added to a domain. Without a history, they are assigned by name only."""
 
     founding_parts: frozenset[bytes] = frozenset()
     """Ids of the modules and services in the genesis."""
@@ -68,15 +69,15 @@ def find_unassigned(state: DomainState, history: HostHistory) -> list[HostPart]:
 
 
 def _list_parts(state: DomainState) -> list[HostPart]:
-    """Return what runs on hosts, except their links. People and offline recovery members do not."""
+    """Return the modules and services that run on hosts, without links, people and offline recovery members."""
     modules = [member for member in state.members if member.role is MemberRole.ACTIVE]
     return [*modules, *(operator for operator in state.operators if _SERVICE_PERMISSIONS & set(operator.permissions))]
 
 
 def _find_founding_link(links: Iterable[Operator], history: HostHistory) -> bytes | None:
-    """Return the link of the host that founded the domain, if only one can be it.
+    """Return the link of the host that founded the domain, if there is exactly one candidate.
 
-    A host that was founded without a name got its link later, but not from an ``AddHost`` request.
+    A host that was founded without a name got its link later, but not through an ``AddHost`` request.
     """
     candidates = history.founding_links or {link.id for link in links if link.id not in history.joined_with}
     return next(iter(candidates)) if len(candidates) == 1 else None

@@ -1,4 +1,4 @@
-"""The installation of a domain token: the coordinator's decision, the stages, and the repository that stores them."""
+"""The installation of a domain token: the coordinator's decision, the stages, and the repository for both."""
 
 from collections.abc import Collection, Mapping
 from enum import IntEnum, unique
@@ -43,12 +43,12 @@ def decide(
     in_flight: ChainPosition | None,
     reported: Collection[ChainPosition],
 ) -> Decision:
-    """Decide about a submitted token by its version and predecessor alone.
+    """Decide whether to accept a submitted token, based only on its version and predecessor.
 
-    ``predecessor`` is the hash that the token names, ``installed`` what every member has, ``in_flight`` the accepted
-    token that is being installed, ``reported`` what modules say that they have installed. A coordinator that was
-    restored from a backup does not know a token that a module reports, and accepts it. Accepted tokens must then pass
-    ``succession.accept``, which modules call too.
+    ``predecessor`` is the hash that the token names. ``installed`` is the token that every member has, ``in_flight`` is
+    the accepted token that is being installed, and ``reported`` lists the tokens that modules report as installed. A
+    coordinator that was restored from a backup may not know a token that a module reports, and accepts it. An accepted
+    token must then pass ``succession.verify_successor``, which modules also call.
     """
     if requested in {in_flight, installed}:
         return Decision.ALREADY_ACCEPTED
@@ -64,7 +64,7 @@ def decide(
 
 @unique
 class InstallationStage(IntEnum):
-    """How far the installation of an accepted token is. Numbers are never reused."""
+    """The progress of an accepted token's installation. Numbers are never reused."""
 
     ACCEPTED = 1
     """The coordinator collects promises from the members."""
@@ -79,7 +79,7 @@ class InstallationStage(IntEnum):
 
 @unique
 class InstallationEvent(IntEnum):
-    """What moves an installation to its next stage."""
+    """An event that moves an installation to its next stage."""
 
     PROMISED_BY_ALL = 1
     INSTALLED_BY_ALL = 2
@@ -122,7 +122,7 @@ class AcceptedToken(msgspec.Struct, frozen=True, kw_only=True):
     stage: InstallationStage
     promises: Mapping[ModuleId, bytes]
     installed: Mapping[ModuleId, int]
-    """When the coordinator learned that each member has it, in milliseconds since the epoch."""
+    """When the coordinator learned that each member had installed the token, in milliseconds since the epoch."""
     abandonment: bytes = b""
     """The approved request to abandon the token; empty if there is none."""
     releases: Mapping[ModuleId, bytes] = msgspec.field(default_factory=dict)
@@ -147,7 +147,7 @@ class TokenRepository(Protocol):
         """Store a member's promise of an accepted token; idempotent."""
 
     async def save_installation(self, token: bytes, member: ModuleId, now: int) -> None:
-        """Store the time at which a member had an accepted token; keeps the first time."""
+        """Store the time at which a member installed an accepted token. An earlier entry is not overwritten."""
 
     async def set_stage(self, token: bytes, stage: InstallationStage) -> None:
         """Store the stage of an accepted token. INSTALLED is final."""

@@ -1,7 +1,7 @@
-"""Offers: a member's next sealing key, to be used by one specific change.
+"""Offers: a member announces its next sealing key, for use by one specific change.
 
-If one offer were valid for two changes, a rival of a drop would also be sealed to the new key. A member could then
-recover the dropped domain key from that rival, although it was never installed.
+If an offer were valid for two changes, a token that competes with a drop could also be sealed to the new key. A member
+could then recover the dropped domain key from that token, even though it was never installed.
 """
 
 from typing import Annotated, Final
@@ -33,7 +33,7 @@ class Offer(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
     def __post_init__(self) -> None:
-        """Reject what cannot be a member's sealing key."""
+        """Reject a sealing key of the wrong size for the slot."""
         check_sealing_key(self.sealing, self.slot)
 
 
@@ -50,25 +50,27 @@ def sign_offer(
     member: ModuleId,
     key: IdentityKey,
 ) -> Offer:
-    """Sign an offer. The private key must be durable before."""
+    """Sign an offer. The caller must have stored the private key durably."""
     unsigned = Offer(domain, predecessor, dropping, number, member, sealing, slot, b"")
     return msgspec.structs.replace(unsigned, signature=key.sign(Label.OFFER, _signed_content(unsigned)))
 
 
 def member_with_offer(state: DomainState, predecessor: bytes, dropping: bytes, encoded: bytes) -> Member:
-    """Return the member with the sealing key and slot that it offers.
+    """Verify an offer, and return the member with the sealing key and slot that it offers.
 
-    Raises FormatError, SignatureError, and StateMismatch if the offer is for another change or not from a member, or
-    changes the key in the member's device: people approved that one, and a module that was taken over could offer one
-    that is in no device.
+    Raises FormatError and SignatureError. Raises StateMismatch if the offer is for another change, is not from a
+    member, or changes the key of the member's device.
     """
     offer = CODEC.decode(encoded)
     member = state.member(ModuleId(offer.member))
     expected = (state.domain, predecessor, dropping)
+    # Stops the replay of an offer for another state or another change.
     if member is None or (offer.domain, offer.predecessor, offer.dropping) != expected:
         raise StateMismatch("the offer is for another state or change, or not from a member")
     verify(member.identity, Label.OFFER, _signed_content(offer), offer.signature)
     renewed = msgspec.structs.replace(member, sealing=offer.sealing, slot=offer.slot)
+    # Operators approved the device's key. A compromised module could offer one that is not in a device, and so extract
+    # the domain keys (M37).
     if renewed.device_key != member.device_key:
         raise StateMismatch("an offer cannot change the key in the member's device")
     return renewed

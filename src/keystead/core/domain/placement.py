@@ -1,6 +1,7 @@
-"""Where the keys of a domain are: attributes of its modules and operators, and which of them it demands of all.
+"""Where a domain's keys are: the attributes of its modules and operators, and those that it requires of all.
 
-Each member has every domain key. So a domain is as much in one place, or in one company's hands, as all of its members.
+Every member has every domain key. A domain is therefore in one location, or under one company's control, only if all of
+its members are.
 """
 
 from collections.abc import Mapping, Sequence
@@ -17,7 +18,7 @@ T = TypeVar("T", str, bytes)
 Attribute: TypeAlias = Annotated[
     str, Meta(max_length=128, pattern=r"\A[a-z0-9][a-z0-9._-]*=[A-Za-z0-9][A-Za-z0-9._:/+-]*\Z")
 ]
-"""Such as ``place=frankfurt``."""
+"""A name and a value, such as ``place=frankfurt``."""
 Attributes: TypeAlias = Annotated[tuple[Attribute, ...], Meta(max_length=32)]
 """Sorted, without duplicates."""
 
@@ -29,19 +30,19 @@ class Party(msgspec.Struct, frozen=True, array_like=True):
     attributes: Attributes
 
     def __post_init__(self) -> None:
-        """Reject attributes that are unsorted or duplicated, and a party without any."""
+        """Reject attributes that are unsorted, duplicated or empty."""
         _check_order(self.attributes)
         if not self.attributes:
-            raise ValueError("a party without attributes is not listed")
+            raise ValueError("a listed party must have at least one attribute")
 
 
 class Placement(msgspec.Struct, frozen=True, array_like=True, dict=True):
     """The attributes in a domain. A party may get its attributes before it is added."""
 
     of_modules: Attributes = ()
-    """What the domain demands of every module."""
+    """The attributes that every module must have."""
     of_operators: Attributes = ()
-    """What it demands of every operator that may govern."""
+    """The attributes that every operator with the GOVERN permission must have."""
     parties: tuple[Party, ...] = ()
     """Sorted by id."""
 
@@ -53,11 +54,11 @@ class Placement(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
     @cached_property
     def by_party(self) -> Mapping[bytes, Attributes]:
-        """The attributes by id."""
+        """The attributes of each module and operator, by its id."""
         return {party.id: party.attributes for party in self.parties}
 
     def lacking(self, party: bytes, demanded: Attributes) -> Attributes:
-        """Return the demanded attributes that a module or operator does not have."""
+        """Return the required attributes that a module or operator does not have."""
         return tuple(sorted(set(demanded).difference(self.by_party.get(party, ()))))
 
 

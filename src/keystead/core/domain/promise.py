@@ -1,4 +1,9 @@
-"""Promises: each remaining member commits to one successor of a state, so that no two are ever installed."""
+"""Promises: each remaining member commits to one successor of a state, so that no two are ever installed.
+
+A quorum can sign two different requests for the same state, and one request can yield many tokens. Signatures alone
+therefore cannot prevent a fork. But any two successors need the promise of at least one common member, and that member
+promises only once (M14).
+"""
 
 from collections.abc import Iterable
 from typing import Final
@@ -41,8 +46,8 @@ def required_promisers(predecessor: DomainState, successor: Successor) -> frozen
     """Return the members that must promise the successor.
 
     These are the members that stay active, if they are a majority of the active members. Otherwise all active members
-    must promise, except those that the request declares lost. So any two successors of a state have a promiser in
-    common, unless a quorum declared too many members lost.
+    must promise, except those that the request declares lost. Any two successors of a state therefore have a promiser
+    in common, unless a quorum declared too many members lost.
     """
     remaining = successor.state.active & predecessor.members_by_id.keys()
     if 2 * len(remaining) > len(predecessor.active):
@@ -78,6 +83,7 @@ def verify_promise(
     promise = CODEC.decode(encoded)
     member = predecessor.member(ModuleId(promise.member))
     expected = (predecessor.domain, predecessor_hash, successor_hash)
+    # Stops the coordinator (T5) from counting a promise that was given for a competing token, or by an outsider.
     if member is None or (promise.domain, promise.predecessor, promise.successor) != expected:
         raise PromiseMissing("the promise is for another successor, or not from a member")
     verify(member.identity, Label.PROMISE, _signed_content(*expected, member.id), promise.signature)

@@ -1,4 +1,8 @@
-"""Quorum rules: "K of N" operators, nested thresholds, and the constitutional rule."""
+"""Quorum rules: "K of N" operators, nested thresholds, and the constitutional rule.
+
+The constitutional rule governs every kind of change that has no rule of its own. Only the routine changes of domain
+keys can have their own rule, so that a rotation can run with fewer signatures.
+"""
 
 from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
@@ -15,7 +19,7 @@ from keystead.identifiers import OperatorId
 
 Count = Annotated[int, Meta(ge=1, le=64)]
 _MAX_QUORUMS: Final = 20_000
-"""Limit on the minimal quorums that are compared; more complex rules are rejected."""
+"""Maximum number of minimal quorums to enumerate. A more complex rule is rejected."""
 
 
 @unique
@@ -99,6 +103,7 @@ def check_rules(rules: Rules, governors: AbstractSet[OperatorId]) -> None:
     """
     _check_form(rules.constitutional, governors)
     kinds = [routine_rule.kind for routine_rule in rules.routine]
+    # Stops a weak rule for adding members or changing rules, through which a minority (T7) could take over.
     if kinds != sorted(set(kinds)) or not ROUTINE.issuperset(kinds):
         raise UnsatisfiableRule("only routine kinds of requests can have their own rule, one for each kind")
     enough = _least_sets(_plain(rules.constitutional))
@@ -118,12 +123,13 @@ def _met(rule: Rule, signers: AbstractSet[bytes]) -> bool:
 def _check_form(rule: Rule, governors: AbstractSet[bytes]) -> None:
     _check_parts(rule, governors)
     everyone = list(operators_named(rule))
+    # Stops one operator's signature from counting toward several parts of a rule.
     if len(everyone) != len(set(everyone)):
         raise UnsatisfiableRule("a rule names an operator in two of its parts")
 
 
 def without(rule: Rule, gone: AbstractSet[bytes]) -> Rule:
-    """Return the rule without these operators, which it may need too many of then."""
+    """Return the rule without these operators. The result may require more operators than it names."""
     if isinstance(rule, KOfOperators):
         return KOfOperators(rule.count, tuple(one for one in rule.operators if one not in gone))
     return KOfRules(rule.count, tuple(without(part, gone) for part in rule.rules))
@@ -137,7 +143,7 @@ def fewest_signers(rule: Rule) -> int:
 
 
 def indispensable(rule: Rule) -> frozenset[OperatorId]:
-    """Return the operators who are in every quorum. Without the key of one of them, nobody can satisfy the rule."""
+    """Return the operators who are in every quorum. If one of their keys is lost, the rule cannot be satisfied."""
     everyone = frozenset(map(OperatorId, operators_named(rule)))
     return frozenset(one for one in everyone if not _met(rule, everyone - {one}))
 

@@ -1,8 +1,8 @@
-"""Decides how a domain goes on with new modules after all were lost, and only a recovery member is left.
+"""Plans how a domain continues with new modules when only a recovery member is left.
 
-One change is enough unless the domain demands attributes of its modules. Then a quorum has to give these to the new
-ones first, which takes an active member. So the domain goes on with the recovery member alone, gives the attributes,
-and admits the new modules last.
+One change is enough, unless the domain requires attributes of its modules. A quorum must then give these to the new
+modules first, which needs an active member. In that case the domain continues with only the recovery member, assigns
+the attributes, and admits the new modules last.
 """
 
 from collections.abc import Sequence
@@ -15,7 +15,7 @@ from keystead.core.domain.state import DomainState, Member, MemberRole
 
 
 def next_change(state: DomainState, returning: Member, new: Sequence[Member]) -> Recover | ChangePlacement:
-    """Return the next change towards a domain with the recovery member and these new modules."""
+    """Return the next change toward a domain that consists of the recovery member and these new modules."""
     placement, active = state.placement, replace(returning, role=MemberRole.ACTIVE)
     lacking = [one for one in new if placement.lacking(one.id, placement.of_modules)]
     if not lacking:

@@ -1,7 +1,11 @@
 """Releases and installation statements, which decide whether a promised successor can be abandoned.
 
-A successor is abandoned once releases prove that no module has installed it or ever will. An installation statement
-proves the opposite.
+Promises would block a domain forever if the promised token could not be installed everywhere. A quorum can therefore
+abandon the token. That is safe only if no module has installed it or ever will, because the domain would otherwise
+fork.
+
+Modules establish this by signing *releases*, and ``is_abandoned`` decides when there are enough of them. An
+*installation statement* proves the opposite: a module has installed the token, so the others must install it too.
 """
 
 from collections.abc import Iterable
@@ -54,14 +58,14 @@ class AbandonmentProof(msgspec.Struct, frozen=True, array_like=True):
     approved: bytes
     """The approved request to abandon it."""
     releases: tuple[bytes, ...]
-    """Releases for this request."""
+    """The modules' releases for this request."""
 
 
 CODEC: Final[DocumentCodec[Release]] = DocumentCodec(Release, "keystead release", 1)
 
 
 def approved_abandonment(state: DomainState, state_hash: bytes, encoded: bytes, now: int | None) -> Abandonment:
-    """Return what a quorum decided to abandon; raises what ``approved_change`` raises."""
+    """Verify a quorum's request to abandon a token, and return it. Raises as ``verify_approved_change`` does."""
     abandonment = approved_change(state, state_hash, encoded, now, Abandon)
     return Abandonment(abandonment.successor, abandonment.lost, sha256(APPROVED_CODEC.decode(encoded).request))
 
@@ -83,8 +87,12 @@ def sign_release(
 def verify_release(
     state: DomainState, state_hash: bytes, abandonment: Abandonment, giver: Member, encoded: bytes
 ) -> bool:
-    """Return whether the module had promised the successor; raises FormatError, SignatureError, StateMismatch."""
+    """Verify a release, and return whether the module had promised the successor.
+
+    Raises FormatError, SignatureError, StateMismatch.
+    """
     release = CODEC.decode(encoded)
+    # Stops the reuse of a release for a request that declares other members lost, or for another token.
     if (release.domain, release.predecessor, release.abandonment) != (state.domain, state_hash, abandonment):
         raise StateMismatch("the release is for another successor or another request")
     verify(giver.identity, Label.RELEASE, _signed_content(release), release.signature)
@@ -102,9 +110,9 @@ def possible_installers(predecessor: DomainState, successor: Successor) -> dict[
 
 
 def required_releasers(predecessor: DomainState, successor: Successor) -> frozenset[ModuleId]:
-    """Return the modules that must release a successor that all members promised.
+    """Return the modules that must release a successor that all members have promised.
 
-    These are the active members before and after it. Recovery members act only on another request of a quorum.
+    These are the active members before and after it. Recovery members act only on a further request of a quorum.
     """
     return predecessor.active | successor.state.active
 
@@ -114,8 +122,8 @@ def is_abandoned(
 ) -> bool:
     """Whether these releases prove that no module has installed the successor or ever will.
 
-    ``had`` says of each releasing module whether it had promised the successor. One release by a required promiser that
-    had not promised is enough. Otherwise all ``required_releasers`` must release, except those declared lost.
+    ``had_promised`` records for each releasing module whether it had promised the successor. One release by a required
+    promiser that had not promised is enough. Otherwise all required releasers must release, except those declared lost.
     """
     if any(had.get(module) is False for module in required_promisers(predecessor, successor)):
         return True
@@ -123,10 +131,10 @@ def is_abandoned(
 
 
 def require_abandoned(state: DomainState, state_hash: bytes, abandonment_proof: AbandonmentProof) -> bytes:
-    """Return the hash of the successor that the proof shows to be abandoned.
+    """Verify the proof, and return the hash of the successor that it shows to be abandoned.
 
-    Raises PromiseBroken if the proof is incomplete, and what ``succession.accept``, ``approved_abandonment`` and
-    ``verify_release`` raise.
+    Raises PromiseBroken if the proof is incomplete. Errors of ``succession.verify_successor``,
+    ``verify_abandonment_request`` and ``verify_release`` pass through.
     """
     successor = accept(state, state_hash, abandonment_proof.token, None)
     abandonment = approved_abandonment(state, state_hash, abandonment_proof.approved, None)
@@ -186,7 +194,7 @@ INSTALLATION_STATEMENT_CODEC: Final[DocumentCodec[InstallationStatement]] = Docu
 def sign_installation_statement(
     domain: bytes, token: bytes, member: ModuleId, key: IdentityKey
 ) -> InstallationStatement:
-    """Sign the statement."""
+    """Sign the statement that this member has installed the token with the hash ``token``."""
     return InstallationStatement(domain, token, member, key.sign(Label.FOLLOWED, bound(domain, token, member)))
 
 
@@ -214,6 +222,7 @@ def require_installation_statement(
     statement = INSTALLATION_STATEMENT_CODEC.decode(encoded)
     member = possible_installers(predecessor, successor).get(ModuleId(statement.member))
     expected = (predecessor.domain, successor.hash)
+    # A member that was declared lost must not be able to revive a token that the others have replaced.
     if member is None or member.id in lost or (statement.domain, statement.token) != expected:
         raise Abandoned("no eligible module states that it has installed the token")
     verify(member.identity, Label.FOLLOWED, bound(*expected, member.id), statement.signature)

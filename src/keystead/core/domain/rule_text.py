@@ -62,7 +62,7 @@ def find_operator(name: str, operators: Iterable[Operator]) -> Operator:
 def parse_rule(words: str, state: DomainState) -> Rule:
     """Parse a rule; raises FormatError.
 
-    ``quorum.check_rules`` decides whether operators can satisfy the rule.
+    This does not check that the operators can satisfy the rule; ``quorum.check_rules`` does.
     """
     reader = _Reader(words, lambda name: find_operator(name, state.operators).id)
     rule = reader.rule()

@@ -22,7 +22,7 @@ from keystead.primitives.signatures import IdentityPublic
 Name = Annotated[str, Meta(min_length=1, max_length=64, pattern=r"\A[a-z0-9][a-z0-9._-]*\Z")]
 Version = Annotated[int, Meta(ge=0, lt=2**53)]
 DEVICE_KEY = 384
-"""Size of the modulus of an RSA key in a hardware security module."""
+"""Size of the modulus of a device's RSA key, and so also of a key that is wrapped for the device."""
 SealingKey = Annotated[bytes, Meta(min_length=hpke.PUBLIC_SIZE, max_length=hpke.PUBLIC_SIZE + DEVICE_KEY)]
 """An HPKE public key. If the member's domain keys are in a device, the modulus of the device's RSA key follows."""
 ID_SIZE = 16
@@ -35,7 +35,7 @@ class Permission(IntEnum):
     GOVERN = 1
     """Sign change requests."""
     CARRY = 2
-    """Bring domain tokens to modules. For the coordinator."""
+    """Deliver domain tokens to modules. For the coordinator."""
     SERVE = 3
     """Use customers' keys for authenticated requests. For front ends."""
     VOUCH = 4
@@ -43,14 +43,14 @@ class Permission(IntEnum):
     LINK = 5
     """Connect to the services that other hosts offer. For links between hosts."""
     IDENTIFY = 6
-    """Pass on requests to AWS STS and AWS IAM. For identity services."""
+    """Forward requests for AWS STS and AWS IAM. For identity services."""
 
 
 @unique
 class SlotKind(IntEnum):
-    """What protects a module's private keys. Numbers are never reused.
+    """Where the root secret that protects a module's private keys is stored. Numbers are never reused.
 
-    It decides whether a renewal really destroys the former keys.
+    The kind determines whether a renewal really destroys the previous keys.
     """
 
     FILE = 1
@@ -68,7 +68,7 @@ class MemberRole(IntEnum):
     ACTIVE = 1
     """It serves requests, and must promise every token."""
     RECOVERY = 2
-    """It has all domain keys but stays offline until all other members are lost. Nobody waits for it."""
+    """It has all domain keys, but stays offline until all other members are lost. No change waits for it."""
 
 
 class Member(msgspec.Struct, frozen=True, array_like=True, dict=True):
@@ -78,13 +78,13 @@ class Member(msgspec.Struct, frozen=True, array_like=True, dict=True):
     ed25519: Bytes32
     mldsa65: Annotated[bytes, Meta(min_length=1952, max_length=1952)]
     sealing: SealingKey
-    """The public keys to which its domain keys are sealed."""
+    """The public keys that the member's domain keys are sealed to."""
     slot: SlotKind
-    """As reported by the module."""
+    """The kind of root slot, as reported by the module."""
     role: MemberRole
 
     def __post_init__(self) -> None:
-        """Reject a sealing key of another size, and one in a device that the member does not have."""
+        """Reject a sealing key of the wrong size, and a device key for a member without a device."""
         check_sealing_key(self.sealing, self.slot)
 
     @classmethod
@@ -111,7 +111,7 @@ class Member(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
     @property
     def device_key(self) -> bytes:
-        """The modulus of the RSA key in its device, which alone can open its domain keys; empty if there is none."""
+        """The modulus of the RSA key of the device that holds the member's domain keys; empty without one."""
         return self.sealing[hpke.PUBLIC_SIZE :]
 
     @cached_property
@@ -171,7 +171,7 @@ class DomainKeyEntry(msgspec.Struct, frozen=True, array_like=True):
 
 
 class DroppedKey(msgspec.Struct, frozen=True, array_like=True):
-    """A domain key that was deleted. Tokens from version ``dropped`` on do not contain it."""
+    """A domain key that was deleted. Tokens from ``dropped_version`` on do not contain it."""
 
     id: Bytes16
     since: Version
@@ -180,12 +180,12 @@ class DroppedKey(msgspec.Struct, frozen=True, array_like=True):
 
 @unique
 class Fate(IntEnum):
-    """What happened to the private part of a sealing key. Numbers are never reused."""
+    """The status of the private part of a sealing key. Numbers are never reused."""
 
     HOLDS = 1
     """It is in use by a member."""
     RENEWED = 2
-    """It was replaced. The member destroys it when it installs the token that says so."""
+    """It was replaced. The member destroys it when it installs the token with the replacement."""
     OUTSTANDING = 3
     """Unknown: the member left, or is a recovery member, which may not have installed the newer token."""
     DESTROYED = 4
@@ -209,7 +209,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True):
     """Settings that a quorum can change."""
 
     retirement: Annotated[int, Meta(ge=0, lt=2**53)] = 3_600_000
-    """Milliseconds for which a domain key must be retired before members promise to drop it."""
+    """How long a domain key must be retired before members promise to drop it."""
 
 
 class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
@@ -232,7 +232,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
     holders: tuple[Holder, ...] = ()
     """Every sealing key to which a token was ever sealed, oldest first."""
     placement: Placement = Placement()
-    """Left out wherever the state is written, while it says nothing (``shorten``)."""
+    """The encoding omits this field while it is empty (``trim_state_fields``)."""
 
     @property
     def domain_id(self) -> DomainId:
@@ -270,7 +270,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return self.operators_by_id.get(operator)
 
     def governor_or_carrier(self, operator: OperatorId, who: str) -> Operator:
-        """Return an operator that may govern or carry; raises UnknownOperator, NotPermitted.
+        """Return the operator if it has the GOVERN or CARRY permission; raises UnknownOperator, NotPermitted.
 
         ``who`` names the operator in the error message.
         """
@@ -278,7 +278,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
         if found is None:
             raise UnknownOperator(f"{who} is not an operator of this domain")
         if {Permission.GOVERN, Permission.CARRY}.isdisjoint(found.permissions):
-            raise NotPermitted(f"{who} may neither govern nor carry")
+            raise NotPermitted(f"{who} has neither the govern nor the carry permission")
         return found
 
     @property
@@ -312,7 +312,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
 
 def shorten(written: list[Any]) -> None:
-    """Remove an empty placement from the fields of a state, which had none in version 0.1."""
+    """Omit an empty placement from an encoded state, because version 0.1 has no such field."""
     if not any(written[-1]):
         written.pop()
 
@@ -330,7 +330,7 @@ def operator_id(public: OperatorPublic) -> OperatorId:
 
 
 def module_fingerprint(identity: IdentityPublic, sealing: bytes, slot: SlotKind) -> str:
-    """Return the fingerprint that people compare before they add a module. It covers its public keys and slot kind."""
+    """Return the fingerprint that operators compare before adding a module. It covers its public keys and slot."""
     kind = bytes((slot,))
     return fingerprint(labelled_digest(Label.MODULE_FINGERPRINT, identity.ed25519, identity.mldsa65, sealing, kind))
 

@@ -1,7 +1,15 @@
 """Decides whether a domain token may follow another. Modules, services and commands all use these functions.
 
-A token must be the next version of its predecessor, its request must be approved by the quorum before and after the
-change, and its state must be exactly the result of that request. So the module that issues a token can add nothing.
+``verify_successor`` accepts a token only if all of the following hold (M12):
+
+1. It is the next version of the same domain, and names the hash of its predecessor.
+2. A member of the predecessor has signed it.
+3. Its request is for this predecessor, and has a quorum under the predecessor's rules.
+4. Its state is exactly the result of applying the request to the predecessor.
+5. If the request changes the rules or adds or removes an operator, it also has a quorum under the new rules.
+
+The module that issues a token can therefore add nothing that the quorum did not sign. Two different tokens can both be
+valid successors; ``promise`` ensures that only one of them is installed.
 """
 
 from collections.abc import Mapping
@@ -24,7 +32,7 @@ C = TypeVar("C", change_request.Abandon, change_request.DiscardDamaged)
 
 
 class Successor(msgspec.Struct, frozen=True, kw_only=True):
-    """A token that was verified against its predecessor. Only ``accept`` creates it."""
+    """A token that was verified against its predecessor. Only ``verify_successor`` creates it."""
 
     state: DomainState
     body: TokenBody
@@ -42,6 +50,7 @@ def apply(
     apply or changes nothing, UnsatisfiableRule if the operators could not satisfy the rules afterwards.
     """
     proposed = apply_change(predecessor, request, commitments)
+    # Stops a change from leaving the domain with rules that no set of operators can satisfy.
     check_rules(proposed.rules, frozenset(proposed.operators_with(Permission.GOVERN)))
     return proposed
 
@@ -51,18 +60,21 @@ def approve(
 ) -> change_request.ChangeRequest:
     """Verify that the request is for this predecessor and has a quorum, and return it.
 
-    ``now`` is in milliseconds since the epoch; None skips the expiry, for tokens that all members promised in time.
-    Raises FormatError, WrongDomain, WrongPredecessor, RequestExpired, RemovedOperator, UnknownOperator, NotPermitted,
-    SignatureError, QuorumNotMet.
+    ``now`` is in milliseconds since the epoch. None skips the expiry check, for tokens that all members promised in
+    time. Raises FormatError, WrongDomain, WrongPredecessor, RequestExpired, RemovedOperator, UnknownOperator,
+    NotPermitted, SignatureError, QuorumNotMet.
     """
     request = change_request.CODEC.decode(approved.request)
+    # Stops the replay of a request from another domain with the same operators, or from another state of this one.
     if request.domain != predecessor.domain:
         raise errors.WrongDomain("the request is for another domain")
     if request.predecessor != predecessor_hash:
         raise errors.WrongPredecessor("the request is for another state of the domain")
+    # Stops the coordinator (T5) from holding back an approved request and using it much later.
     if now is not None and now > request.expires:
         raise errors.RequestExpired("the request has expired")
     signers = verify_signers(predecessor, approved)
+    # Stops a minority of operators (T7). The current rules apply, not those that the request proposes.
     require(predecessor.rules.for_kind(request.kind), signers)
     return request
 
@@ -72,7 +84,7 @@ def approved_change(
 ) -> C:
     """Verify an approved request that produces no token, and return its change.
 
-    Raises StateMismatch if the change is of another kind, and what ``approve`` raises.
+    Raises StateMismatch if the change is of another kind. Errors of ``verify_request`` pass through.
     """
     request = approve(predecessor, predecessor_hash, change_request.APPROVED_CODEC.decode(encoded), now)
     if not isinstance(request.change, kind):
@@ -81,9 +93,10 @@ def approved_change(
 
 
 def verify_signers(state: DomainState, approved: change_request.ApprovedRequest) -> frozenset[OperatorId]:
-    """Return the operators that signed the request.
+    """Verify the signatures of a request, and return the operators that signed it. Each counts once.
 
-    One invalid signature rejects the request. Raises RemovedOperator, UnknownOperator, NotPermitted, SignatureError.
+    A single invalid signature rejects the request. Raises RemovedOperator, UnknownOperator, NotPermitted,
+    SignatureError.
     """
     signers: set[OperatorId] = set()
     for signature in approved.signatures:
@@ -99,6 +112,7 @@ def _governor(state: DomainState, signer: OperatorId) -> Operator:
     operator = state.operator(signer)
     if operator is None:
         raise errors.UnknownOperator("a signer of the request is not an operator of this domain")
+    # Services are operators too. Stops a compromised one from signing changes without this permission.
     if Permission.GOVERN not in operator.permissions:
         raise errors.NotPermitted("a signer of the request has no permission to govern")
     return operator
@@ -107,13 +121,15 @@ def _governor(state: DomainState, signer: OperatorId) -> Operator:
 def accept(predecessor: DomainState, predecessor_hash: bytes, encoded: bytes, now: int | None) -> Successor:
     """Verify that a token follows the predecessor.
 
-    ``now`` as for ``approve``. Raises FormatError, WrongDomain, WrongVersion, WrongPredecessor, RequestExpired,
-    RemovedOperator, UnknownOperator, NotPermitted, SignatureError, QuorumNotMet, NotAMember, StateMismatch,
-    UnsatisfiableRule.
+    ``now`` has the same meaning as in ``verify_request``. Raises FormatError, WrongDomain, WrongVersion,
+    WrongPredecessor, RequestExpired, RemovedOperator, UnknownOperator, NotPermitted, SignatureError, QuorumNotMet,
+    NotAMember, StateMismatch, UnsatisfiableRule.
     """
     token = domain_token.CODEC.decode(encoded)
     body = domain_token.BODY_CODEC.decode(token.body)
     proposed = body.state
+    # The next three checks stop the coordinator (T5) from replaying an old token, skipping a change such as a removal,
+    # or splicing in a token from another chain.
     if proposed.domain != predecessor.domain:
         raise errors.WrongDomain("the token is for another domain")
     if proposed.version != predecessor.version + 1:
@@ -121,6 +137,7 @@ def accept(predecessor: DomainState, predecessor_hash: bytes, encoded: bytes, no
     if body.predecessor != predecessor_hash:
         raise errors.WrongPredecessor("the token follows another state of the domain")
     issuer = next((member for member in predecessor.members if member.id == body.issuer), None)
+    # Stops an outsider from building a token for an approved request, with a new domain key that it knows.
     if issuer is None:
         raise errors.NotAMember("the token was made by a module that is not a member")
     verify(issuer.identity, Label.DOMAIN_TOKEN, domain_token.signed_part(token.body, token.mac), token.signature)
@@ -139,15 +156,18 @@ def require_successor_quorum(
     if isinstance(
         request.change, change_request.ChangeRules | change_request.AddOperator | change_request.RemoveOperator
     ):
+        # The signers prove that the new rules can be satisfied, so the change cannot lock everyone out.
         require(proposed.rules.for_kind(request.kind), still)
 
 
 def _check_state(predecessor: DomainState, request: change_request.ChangeRequest, body: TokenBody) -> None:
     commitments = {entry.id: entry.commitment for entry in body.state.domain_keys}
+    # Stops the issuing module from adding a member, an operator or a rule that the quorum did not sign.
     if apply(predecessor, request, commitments) != body.state:
         raise errors.StateMismatch("the proposed state is not the result of the request")
     if [key.id for key in body.sealed_keys] != [entry.id for entry in body.state.domain_keys]:
         raise errors.StateMismatch("the sealed keys do not match the state")
     sealed_to = domain_token.recipients(body.state, request.change)
+    # Rejects a token that leaves out a member's package, or has one for a module that must not get the keys yet.
     if [package.member for package in body.packages] != [member.id for member in sealed_to]:
         raise errors.StateMismatch("the packages do not match the recipients")

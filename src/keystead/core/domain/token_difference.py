@@ -22,7 +22,7 @@ _BEGINNING: Final = b"\x8a" + cbor2.dumps(_PURPOSE)
 
 
 class TokenDifference(msgspec.Struct, frozen=True, array_like=True):
-    """The parts of a token that do not follow from the previous state."""
+    """The parts of a token that cannot be recomputed from the previous state."""
 
     predecessor: Bytes32
     """SHA-256 of the previous token."""
@@ -60,7 +60,8 @@ def encode_difference(successor: Successor) -> bytes:
 def rebuild_token(state: DomainState, state_hash: bytes, sent: bytes) -> bytes:
     """Return the whole token, which may have been sent as a difference from this state. It is not verified yet.
 
-    Raises FormatError, WrongPredecessor if the difference is from another token, and what ``apply`` raises.
+    Raises FormatError, and WrongPredecessor if the difference is based on another token. Errors of ``apply_request``
+    pass through.
     """
     if not sent.startswith(_BEGINNING):
         return sent

@@ -1,6 +1,7 @@
-"""Keystead.DescribeDomain: the state of the domain (``spec/domain-description.md``).
+"""Builds the response of Keystead.DescribeDomain, the state of the domain (``spec/domain-description.md``).
 
-A module only judges the request. The front end gathers what is to be known, and describes it with the functions here.
+A security module only authorizes the request (``core.operations.access.domain``). The front end then collects the data,
+and describes it with the functions in this file.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -21,11 +22,11 @@ from keystead.identifiers import DomainKeyId, ModuleId
 
 MOST_VERSIONS: Final = 10
 _STUCK: Final = 60_000
-"""Milliseconds without a rewrapped key after which a rotation does not merely wait for its limit."""
+"""A rotation that has rewrapped no key for this long is stalled, and not merely throttled."""
 
 
 class StoredVersion(msgspec.Struct, frozen=True, kw_only=True):
-    """An accepted domain token, as the repository has it. Nothing of it is verified."""
+    """An accepted domain token as the repository stores it. It is not verified."""
 
     version: int
     token: bytes
@@ -36,16 +37,16 @@ class StoredVersion(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RotationBacklog(msgspec.Struct, frozen=True):
-    """What decides whether the old domain keys of a rotation may be dropped."""
+    """The keys, backups and replicas that still depend on the old domain keys of a rotation."""
 
     keys: int = 0
-    """How many still have to be rewrapped."""
+    """The number of keys that still have to be rewrapped."""
     backups: Sequence[frozenset[DomainKeyId]] = ()
     replicas_behind: Sequence[str] = ()
 
 
 class DomainProgress(Protocol):
-    """What coordinators and backups have written into the repository. Every method may raise RepositoryError."""
+    """Reads the progress that coordinators and backups store in the repository. Methods may raise RepositoryError."""
 
     async def versions(self, most: int) -> Sequence[StoredVersion]:
         """Return the newest accepted tokens, newest first."""
@@ -64,7 +65,7 @@ class DomainProgress(Protocol):
 
 
 def hosts_of(state: DomainState, others: Mapping[str, HostAnswer | None]) -> list[extension.HostOfDomain]:
-    """Describe the hosts by what the others have answered. If one alone is not among them, it is this one."""
+    """Describe the hosts from the responses of the others. If exactly one is not among them, it is this host."""
     names = sorted(operator.name for operator in state.operators_with(Permission.LINK).values())
     unasked: extension.HostStatus = "SERVING" if len(set(names) - others.keys()) == 1 else "UNKNOWN"
     return [
@@ -106,7 +107,7 @@ def domain_keys_of(state: DomainState) -> list[extension.KeyOfDomain]:
 
 
 def version_of(stored: StoredVersion, state: DomainState) -> extension.VersionOfDomain:
-    """Name a change, and the members that its installation waits for. ``state`` is the newest installed one."""
+    """Describe a change, and the members that its installation waits for. ``state`` is the newest installed state."""
     try:
         body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(stored.token).body)
         change, awaited = (
@@ -133,11 +134,11 @@ def _awaited(stored: StoredVersion, before: DomainState, after: DomainState) -> 
 
 
 def rate_of(before: Rotation, after: Rotation, elapsed: float, now: int) -> int:
-    """Return the keys per second between two looks at a rotation, which are so many seconds apart."""
+    """Return the keys rewrapped per second between two samples of a rotation, taken ``elapsed`` seconds apart."""
     measured = round((after.rewrapped - before.rewrapped) / elapsed)
     if not after.limit or now - after.last_rewrap > _STUCK:
         return measured
-    # A throttled rotation stores many keys at once, and then waits for longer than anybody measures.
+    # A throttled rotation stores many keys at once, and then sleeps for longer than the sampling interval.
     return min(measured or after.limit, after.limit)
 
 

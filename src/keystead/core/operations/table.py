@@ -53,7 +53,7 @@ def _use(
     needs: Token = "newest",
     repeated: Repeated | None = None,
 ) -> Operation:
-    """Return the row of a cryptographic operation; ``needs`` says which key tokens it needs."""
+    """Return the row of a cryptographic operation. ``needs`` selects the key tokens to load."""
     return Operation(
         name=name,
         lookup=_any_form(needs),
@@ -69,7 +69,7 @@ def _use(
 
 
 def _manage(name: str, handler: Handler, effect: Effect, refusals: states.Refusals, **more: Any) -> Operation:  # noqa: ANN401, fields of Operation
-    """Return the row of an operation on one key of the caller's account, named by id or ARN."""
+    """Return the row of an operation on one key of the caller's account, named by key id or ARN."""
     fields = {"lookup": _key_only("none")} | more
     return Operation(name=name, permissions=on_key(name), handler=handler, effect=effect, states=refusals, **fields)
 
@@ -88,7 +88,7 @@ def _on_key_stores(name: str, effect: Effect) -> Operation:
 
 
 def _batch(name: str, operation: Operation, requests_of: batches.RequestsOf, **more: Any) -> Operation:  # noqa: ANN401, fields of Operation
-    """Return the row of an operation that repeats another one."""
+    """Return the row of a batch operation, which runs ``operation`` for each of its items."""
     return Operation(
         name=name,
         lookup=batches.want_each(operation, requests_of),
@@ -121,7 +121,7 @@ _CHECK_ALIAS: Final = Operation(
     effect="change",
     states=states.CHANGE,
 )
-"""Whether the caller may create the alias, which another operation writes."""
+"""Checks only that the caller may create an alias, on behalf of another operation that stores it."""
 _DECRYPT: Final = Operation(
     name="Decrypt",
     lookup=encryption.want_for_decrypt,
@@ -176,7 +176,7 @@ _REKEY: Final = Operation(
     states=None,
     cross_account=True,
 )
-"""ReKey, without the record of the use."""
+"""The ReKey operation, without recording the key's use."""
 _ROWS: Final = (
     _manage("CancelKeyDeletion", life_cycle.cancel_key_deletion, "change", states.CANCEL_DELETION, rate=5.0),
     _on_key_stores("ConnectCustomKeyStore", "change"),
@@ -512,7 +512,7 @@ _ROWS: Final = (
         effect="reading",
         states=states.ANY,
         rate=500.0,
-        state_checked=(),  # it may be on no key
+        state_checked=(),  # an alias may point to no key
     ),
     _manage(
         "ListGrants",
@@ -577,7 +577,7 @@ _ROWS: Final = (
         conditions=conditions.of_replication,
         handler=replication.offer_replica,
         effect="change",
-        states=states.only("Enabled", "Creating"),  # only replicas are ever being created; the handler refuses them
+        states=states.only("Enabled", "Creating"),  # only replicas are ever being created; the handler rejects them
         rate=5.0,
         named_principals=policies.named_principals,
         other_region=OtherRegionPart(
@@ -671,11 +671,11 @@ OPERATIONS: Final[Mapping[str, Operation]] = MappingProxyType({row.name: row for
 QUOTAS: Final[Mapping[str, float]] = MappingProxyType(
     {**quotas.SHARED, **{row.name: row.rate for row in _ROWS if row.rate is not None}}
 )
-"""Requests per second of an account in one region, by quota."""
+"""The requests per second that one account may make in one region, by the name of the quota."""
 
 
 def find_operation(name: str) -> Operation:
-    """Return the row of an operation; UnknownOperationException if there is none."""
+    """Return the row of an operation; raises ServiceError with UnknownOperationException if there is none."""
     operation = OPERATIONS.get(name)
     if operation is None:
         raise ServiceError("UnknownOperationException")

@@ -1,6 +1,6 @@
 """The protocol between operators and security modules (``spec/module-session.md``), as state machines without I/O.
 
-``handshake`` negotiates a session, ``frame`` encrypts messages under it. ``connection`` is the module's end of a
-connection, ``operator_connection`` the operator's. ``messages`` has the control messages; ``work`` and ``rewrapping``
-have the content of frames.
+``handshake`` negotiates a session, and ``frame`` encrypts messages under its key. ``connection`` is the module's end of
+a connection, and ``operator_connection`` is the operator's. ``messages`` defines the control messages; ``work`` and
+``rewrapping`` define the content of frames.
 """

@@ -1,6 +1,6 @@
 """The module's end of a connection (``spec/module-session.md``, sections 2 and 4).
 
-Opens frames only of a session that has not expired and belongs to an installed operator.
+It opens a frame only if the session has not expired and the installed domain token still lists its operator.
 """
 
 from collections.abc import Container, Mapping
@@ -25,7 +25,7 @@ class State(Enum):
 
 
 class Event(Enum):
-    """What changes the state."""
+    """An event that changes the state of a connection."""
 
     ATTACH = "attach"
     FRAME = "frame"
@@ -43,7 +43,7 @@ TRANSITIONS: Final[Mapping[tuple[State, Event], State]] = {
     (State.CLOSED, Event.REFUSAL): State.CLOSED,
     (State.CLOSED, Event.END): State.CLOSED,
 }
-"""Everything else is refused, such as a second attach or a frame before the first."""
+"""Any other transition is rejected, such as a second attach, or a frame before the attach."""
 
 
 class SessionOwner(msgspec.Struct, frozen=True, kw_only=True):
@@ -54,11 +54,11 @@ class SessionOwner(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ModuleEnd:
-    """Verifies what arrives on a connection. Holds the frame keys while attached, never the session key.
+    """Verifies the frames that arrive on a connection. Holds the frame keys while attached, never the session key.
 
-    It does no input or output. The caller sends the greeting, and calls ``attach`` for the operator's first message,
-    then ``open`` for each request frame and ``seal`` for its response, in the same order, and ``end`` when the channel
-    closes.
+    It performs no I/O. The caller sends the greeting and calls ``attach`` for the operator's first message. It then
+    calls ``open`` for each request frame and ``seal`` for each response, in the same order, and ``end`` when the
+    channel closes.
     """
 
     def __init__(self, greeting: Greeting) -> None:
@@ -74,25 +74,28 @@ class ModuleEnd:
         Raises AlreadyAttached, WrongOperator if the session belongs to another operator, SessionExpired.
         """
         after = TRANSITIONS.get((self.state, Event.ATTACH))
+        # A second attach would restart the sequence numbers, which would allow replays and repeat nonces.
         if after is None:
             raise AlreadyAttached("the connection is attached to a session already, or closed")
         if attach.operator != owner.operator:
             raise WrongOperator("the session belongs to another operator")
         _check_expiry(owner, now)
+        # The token is not secret, so attaching proves nothing. Only the holder of the session key can make a frame.
         self._frames = module_end(session_key, Route.of(self.greeting, attach.client_nonce))
         self._owner = owner
         self.state = after
         return Attached(owner.expires)
 
     def open(self, frame: Buffer, operators: Container[OperatorId], now: int) -> tuple[OperatorId, bytearray]:
-        """Return the sender of a frame, and its content, which the caller wipes.
+        """Return the sender of a frame and its content, which the caller wipes.
 
-        ``operators`` are those installed now. Raises NotAttached, SessionExpired, UnknownOperator, and what
-        ``FrameReceiver.open`` raises. Any refusal closes the connection for good.
+        ``operators`` are the operators that the domain currently lists. Raises NotAttached, SessionExpired and
+        UnknownOperator. Errors of ``FrameReceiver.open`` pass through. Any error closes the connection permanently.
         """
         try:
             owner, frames = self._attached()
             _check_expiry(owner, now)
+            # Checked for every frame, so that a removed operator is locked out before its session expires.
             if owner.operator not in operators:
                 raise UnknownOperator("the operator is no longer installed")
             content = frames.receiver.open(frame)
@@ -107,7 +110,7 @@ class ModuleEnd:
         return frames.sender.seal(content)
 
     def end(self) -> None:
-        """Drop the keys."""
+        """Close the connection and discard its keys."""
         self._move(Event.END)
 
     def _attached(self) -> tuple[SessionOwner, FrameEnd]:

@@ -1,8 +1,8 @@
-"""Encrypted frames (``spec/module-session.md``, section 4). Each opens once, in order, at one end of one connection.
+"""Encrypted frames (``spec/module-session.md``, section 4). Each opens once, in order, at one end of a connection.
 
-The header names direction, module, incarnation, connection and sequence number, and is authenticated with the content.
-Keys are derived from the session key and the header without the number, which is the nonce. Both ends contribute random
-bytes to the connection, so a replay never makes a key and nonce repeat.
+The header names the direction, module, incarnation, connection and sequence number, and is authenticated with the
+content. The key is derived from the session key and the header without the sequence number, which serves as the nonce.
+Both ends contribute random bytes to the connection's id, so a replay can never make a key and nonce repeat.
 """
 
 from enum import IntEnum
@@ -20,7 +20,7 @@ from keystead.primitives.sealing import derive
 from keystead.primitives.secret import wipe
 
 FRAMES_PER_CONNECTION: Final = 2**32
-"""Limit in each direction, far below every limit of AES-GCM. Then a new connection is needed."""
+"""The limit for each direction, far below every limit of AES-GCM. After that, a new connection is needed."""
 _KEY_SIZE: Final = 32
 _DIRECTION: Final = 2
 _MODULE: Final = slice(3, 19)
@@ -82,7 +82,7 @@ class FrameSender:
     """Encrypts the frames of one direction."""
 
     def __init__(self, cipher: FrameCipher, header: bytes, first: int = 0) -> None:
-        """Take the direction's cipher, its header without a number, and the first number."""
+        """Use the cipher and the header prefix of one direction, starting at the sequence number ``first``."""
         self._cipher = cipher
         self._header = header
         self._next = first
@@ -98,10 +98,10 @@ class FrameSender:
 
 
 class FrameReceiver:
-    """Decrypts the frames of one direction. A refused frame does not change its state."""
+    """Decrypts the frames of one direction. A rejected frame does not change its state."""
 
     def __init__(self, cipher: FrameCipher, header: bytes) -> None:
-        """Take the direction's cipher, and its header without a number."""
+        """Use the cipher and the header prefix of one direction."""
         self._cipher = cipher
         self._header = header
         self._next = 0
@@ -114,6 +114,8 @@ class FrameReceiver:
         """
         frame = memoryview(frame)
         header = self._header + self._next.to_bytes(8, "big")
+        # Stops an attacker on the path (T1, T13) from replaying, reordering or reflecting a frame, or from moving it to
+        # another module or connection (M8). The cipher authenticates the header that we expect.
         if frame[:HEADER_SIZE] != header:
             raise self._misfit(bytes(frame[:HEADER_SIZE]), header)
         content = self._cipher.open(self._next, header, frame[HEADER_SIZE:])
@@ -121,7 +123,7 @@ class FrameReceiver:
         return content
 
     def _misfit(self, header: bytes, expected: bytes) -> Exception:
-        """Return the reason why a header is not the expected one, in the order of the specification."""
+        """Return the error that explains an unexpected header. The checks follow the order of the specification."""
         if len(header) != HEADER_SIZE or header[:_DIRECTION] != expected[:_DIRECTION]:
             return errors.FormatError("not a frame of this version")
         if header[_DIRECTION] != expected[_DIRECTION]:
@@ -131,17 +133,17 @@ class FrameReceiver:
                 return error(f"the frame was made for {whose}")
         if header[_SEQUENCE] < expected[_SEQUENCE]:
             return errors.ReplayedFrame("the frame's number was used before")
-        return errors.ReorderedFrame("the frame's number is not the next")
+        return errors.ReorderedFrame("the frame's sequence number is not the next one")
 
     @staticmethod
     def _other_direction(direction: int) -> Exception:
         if direction in _LABELS:
             return errors.ReflectedFrame("the frame was made for the other direction")
-        return errors.FormatError("not a direction of frames")
+        return errors.FormatError("the frame has an invalid direction")
 
 
 class FrameEnd(msgspec.Struct, frozen=True):
-    """Both directions at one end."""
+    """The sender and the receiver at one end of a connection."""
 
     sender: FrameSender
     receiver: FrameReceiver

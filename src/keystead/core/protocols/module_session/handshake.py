@@ -1,10 +1,15 @@
 """Negotiates a session between an operator and a module (``spec/module-session.md``, section 3).
 
-Authenticates both. The operator signs a *hello* that answers one greeting and has a new public key. The module signs an
-*accept* over the whole exchange, with the session key encrypted to that public key (hybrid HPKE, so that a later
-quantum computer cannot decrypt a recording) and the operator key token, which every module of the domain can open.
+The handshake authenticates both sides::
 
-Each stage has a type of its own: SessionOffer → (hello) → VerifiedHello → (accept) → Session.
+    module   -> operator   greeting   module id, incarnation, connection nonce
+    operator -> module     hello      these three values and an ephemeral public key, signed by the operator
+    module   -> operator   accept     session key and operator key token, signed together with the hello
+
+The session key is encrypted to the ephemeral key with hybrid HPKE, so that a future quantum computer cannot decrypt a
+recording. The operator key token contains the same key, and every module of the domain can open it.
+
+Each stage has its own type: SessionOffer → (hello) → VerifiedHello → (accept) → Session.
 """
 
 from collections.abc import Mapping
@@ -26,9 +31,8 @@ from keystead.primitives.signatures import IdentityKey, verify_ed25519
 
 VERSION: Final = 1
 FRESHNESS: Final = 30_000
-"""Milliseconds by which a hello's time may differ from the module's clock."""
+"""How far a hello's timestamp may differ from the module's clock."""
 LIFETIME: Final = 600_000
-"""Milliseconds until a session expires, unless configured otherwise."""
 _PREFIX: Final = bytes((VERSION,))
 _SIGNATURE_SIZE: Final = 64
 
@@ -41,7 +45,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     module: ModuleIdField
     incarnation: Bytes16
     connection_nonce: Bytes16
-    """Copied from the greeting like module and incarnation, so a hello is valid on one connection only."""
+    """Copied from the greeting, like the module and incarnation, so that a hello is valid on one connection only."""
     ephemeral: bytes
     """HPKE public key, generated for this hello."""
     nonce: Bytes16
@@ -49,7 +53,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Accept(msgspec.Struct, frozen=True, array_like=True):
-    """A module's grant of a session."""
+    """A module's response that grants a session."""
 
     module: ModuleIdField
     operator_key_token: bytes
@@ -88,16 +92,18 @@ class SessionOffer:
     ephemeral: RecipientKey = field(repr=False, compare=False)
 
     def accepted(self, accept: bytes, members: Mapping[ModuleId, bytes], now: int) -> Session:
-        """Verify the accept and return the session.
+        """Verify the module's accept message, and return the session.
 
-        ``members`` are the Ed25519 public keys of the domain's members. Raises NotAMember if the module is not one of
-        them, WrongModule if another module answered, SignatureError unless the member signed this very exchange,
-        SessionExpired, SealError, FormatError.
+        ``members`` has the Ed25519 public keys of the domain's members. Raises NotAMember if the module is not one of
+        them, WrongModule if another module responded, and SignatureError unless the member signed exactly this
+        exchange. Also raises SessionExpired, SealError and FormatError.
         """
         stated, signature = _split(accept)
         member = members.get(self.module)
         if member is None:
             raise errors.NotAMember("the module that sent the greeting is not a member of the domain")
+        # Stops an impostor (T1, T13) from posing as a module to collect plaintext. The signature covers our hello, so a
+        # recorded accept does not verify.
         verify_ed25519(member, Label.SESSION_ACCEPT, _transcript(self.hello, stated), signature)
         granted = _accepts.decode(stated[len(_PREFIX) :])
         if granted.module != self.module:
@@ -115,7 +121,7 @@ class SessionOffer:
 
 
 class VerifiedHello(msgspec.Struct, frozen=True, kw_only=True):
-    """A verified hello. Only ``admit`` creates it."""
+    """A verified hello. Only ``verify_hello`` creates it."""
 
     operator: OperatorId
     hello: bytes
@@ -140,10 +146,10 @@ def offer(
     nonce: bytes,
     now: int,
 ) -> SessionOffer:
-    """Return the hello for a greeting, with the state to open the accept.
+    """Return the hello for a greeting, with the state that is needed to open the accept.
 
-    Generate ``ephemeral`` and the 16-byte ``nonce`` for each call. Raises NoDomain if the module has no domain,
-    WrongDomain if it has another one.
+    Generate ``ephemeral`` and the 16-byte ``nonce`` for each call. Raises NoDomain if the module has no domain, and
+    WrongDomain if it belongs to another one.
     """
     if greeting.domain is None:
         raise errors.NoDomain("the module holds no domain token yet")
@@ -168,16 +174,18 @@ def offer(
 def admit(hello: bytes, greeting: Greeting, operators: Mapping[OperatorId, bytes], now: int) -> VerifiedHello:
     """Verify a hello on the connection that began with this greeting.
 
-    ``operators`` are the Ed25519 public keys of the installed operators. Raises, in this order: FormatError,
+    ``operators`` has the Ed25519 public keys of the domain's operators. Raises, in this order: FormatError,
     UnknownOperator, SignatureError, WrongDomain, WrongModule, WrongIncarnation, WrongConnection, and HelloRefused if
-    its time is too far off.
+    the timestamp is too far off.
     """
     stated, signature = _split(hello)
     request = _hellos.decode(stated[len(_PREFIX) :])
     operator = operators.get(request.operator)
     if operator is None:
         raise errors.UnknownOperator("the operator is not installed")
+    # Stops anyone from getting an operator's session by substituting their own ephemeral key.
     verify_ed25519(operator, Label.SESSION_HELLO, stated, signature)
+    # The next four checks stop the replay of a recorded hello on any other connection.
     if request.domain != greeting.domain:
         raise errors.WrongDomain("the hello is for another domain")
     if request.module != greeting.module:
@@ -186,6 +194,7 @@ def admit(hello: bytes, greeting: Greeting, operators: Mapping[OperatorId, bytes
         raise errors.WrongIncarnation("the hello is for another start of this module")
     if request.connection_nonce != greeting.connection_nonce:
         raise errors.WrongConnection("the hello is for another connection")
+    # Rejects a hello that was held back, and detects clocks that disagree too much for expiry times to work.
     if abs(now - request.issued) > FRESHNESS:
         raise errors.HelloRefused("the hello is stale or from the future: compare the clocks of both hosts")
     return VerifiedHello(operator=request.operator, hello=hello, ephemeral=request.ephemeral)

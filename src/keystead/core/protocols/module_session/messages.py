@@ -1,8 +1,10 @@
 """Control messages between a process and a security module (``spec/module-session.md``, section 2).
 
-Every message on a channel starts with its kind: CONTROL (this file) or FRAME (``frame``). Control messages are neither
-encrypted nor authenticated, but what they carry is signed or sealed. The module sends its greeting first, then answers
-calls in order.
+Every message on a channel starts with its kind: a control message (this file) or a frame (``frame``). Control messages
+are neither encrypted nor authenticated, but their contents are signed or sealed. The module sends its greeting first,
+and then responds to calls in order.
+
+The module logs the class name of a rejected request, so these names are part of its interface.
 """
 
 from typing import Annotated, Final, TypeAlias, TypeVar
@@ -19,14 +21,14 @@ from keystead.errors import REFUSALS, FormatError, Refusal
 from keystead.identifiers import Region
 
 CONTROL: Final = 1
-"""Kind, and first byte, of control messages."""
+"""The first byte of a control message."""
 FRAME: Final = 2
-"""Kind, and first byte, of encrypted frames."""
+"""The first byte of an encrypted frame."""
 VERSION: Final = 1
-"""Second byte of both."""
+"""The second byte of control messages and frames."""
 _PREFIX: Final = bytes((CONTROL, VERSION))
 GREETING_CALL: Final = 0
-"""Number of replies without a call: the greeting, and the refusal of a frame."""
+"""The call number of replies that follow no call: the greeting, and the rejection of a frame."""
 NONCE_SIZE: Final = 16
 """Size of each side's random contribution to a connection, and of a module's incarnation."""
 
@@ -40,86 +42,86 @@ A = TypeVar("A")
 
 
 class Identify(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Requests the module's public keys; answered by PublicIdentity."""
+    """Requests the module's public keys. Response: PublicIdentity."""
 
 
 class SignGenesis(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """Requests a new module's signature over a genesis that its configuration pins; answered by Signed."""
+    """Requests a new module's signature over the genesis that it pins. Response: GenesisSignatureResponse."""
 
     genesis: bytes
     """Signed by every operator."""
 
 
 class Propose(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Requests the domain token for an approved change request; answered by Proposed. Installs nothing."""
+    """Requests the domain token for an approved change request. Response: TokenResponse. Installs nothing."""
 
     approved: bytes
     """An approved change request of ``core.domain.change_request``."""
 
 
 class PromiseSuccessor(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """Requests the module's promise to install this domain token and no other; answered by Promised."""
+    """Requests the module's promise to install this domain token and no other. Response: PromiseResponse."""
 
     token: bytes
     """The whole token, or its difference from the installed one (``core.domain.token_difference``)."""
     abandonment_proof: AbandonmentProof | None = None
-    """Proves that the token which the module promised before is abandoned, if it promised one."""
+    """Proof that the token which the module promised earlier is abandoned, if it promised one."""
 
 
 class Ingest(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Installs a domain token that every required member has promised; answered by Ingested."""
+    """Installs a domain token that every required member has promised. Response: InstallationResponse."""
 
     token: bytes
-    """As for PromiseSuccessor."""
+    """The whole token, or its difference from the installed one."""
     promises: tuple[bytes, ...]
     statement: bytes = b""
-    """Of a member that installed the token, for a module that released it; otherwise empty."""
+    """For a module that has released the token: the statement of a member that has installed it. Otherwise empty."""
 
 
 class Negotiate(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """Requests a session with the hello of ``handshake.offer``; answered by Negotiated."""
+    """Requests a session with the hello from ``handshake.create_hello``. Response: SessionResponse."""
 
     hello: bytes
 
 
 class Attach(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """Attaches a session to this connection; answered by Attached."""
+    """Attaches a session to this connection. Response: AttachResponse."""
 
     operator: encoding.OperatorIdField
     operator_key_token: bytes
     client_nonce: encoding.Bytes16
-    """Made by ``nonce_with_level`` for each connection. Identifies it together with the greeting's nonce."""
+    """A new nonce that also encodes the client's format level. With the greeting's nonce, it names the connection."""
 
 
 class AdoptGenesis(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """Installs the fully signed genesis as version 0 in a new module; answered by Ingested."""
+    """Installs the fully signed genesis as version 0 in a new module. Response: InstallationResponse."""
 
     genesis: bytes
 
 
 class MakeOffer(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """Requests a new sealing key of a member, for the next domain token; answered by Offered."""
+    """Requests a new sealing key of a member, for the next domain token. Response: OfferResponse."""
 
     dropping: Annotated[bytes, msgspec.Meta(max_length=16)] = b""
     """The domain key that the next token drops; empty if there is none."""
 
 
 class ReleaseSuccessor(msgspec.Struct, frozen=True, array_like=True, tag=10):
-    """Requests the release of a domain token that a quorum abandons; answered by Released."""
+    """Requests the release of a domain token that a quorum abandons. Response: ReleaseResponse."""
 
     approved: bytes
     """An approved change request that abandons the token."""
 
 
 class AttestDestruction(msgspec.Struct, frozen=True, array_like=True, tag=11):
-    """Requests a removed module's statement that its sealing keys are destroyed; answered by Attested.
+    """Requests a removed module's statement that its sealing keys are destroyed. Response: DestructionResponse.
 
-    The module destroys the last one first.
+    The module destroys its last sealing key first.
     """
 
 
 class SignReceipt(msgspec.Struct, frozen=True, array_like=True, tag=12):
-    """Requests the module's signature over the receipt of a key's shredding; answered by ReceiptSigned."""
+    """Requests the module's signature over the receipt of a key's shredding. Response: ReceiptResponse."""
 
     head: bytes
     """The encrypted metadata record."""
@@ -131,118 +133,118 @@ class SignReceipt(msgspec.Struct, frozen=True, array_like=True, tag=12):
 
 
 class AttestDue(msgspec.Struct, frozen=True, array_like=True, tag=13):
-    """Asks which of these keys, or parts of them, are due to end by the module's clock; answered by DueAttested."""
+    """Queries which keys are due for deletion or expiry by the module's clock. Response: ExpiryStatementsResponse."""
 
     heads: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MOST_HEADS)]
-    """Sealed."""
+    """The sealed metadata records."""
 
 
 class EndDue(msgspec.Struct, frozen=True, array_like=True, tag=14):
-    """Ends a key whose deletion is due, or removes expired material; answered by DueEnded."""
+    """Ends a key whose deletion is due, or removes expired material. Response: ScheduledDeletionResponse."""
 
     head: bytes
     attachments: dict[str, bytes]
     """Aliases and grants, which end with the key."""
     statement: bytes
-    """Another active member's statement that it is due; empty in a domain with one member."""
+    """Another active member's statement that the key is due; empty in a domain with one member."""
 
 
 class RotateDue(msgspec.Struct, frozen=True, array_like=True, tag=15):
-    """Requests new versions for those of these keys that are due for rotation; answered by DueRotated."""
+    """Requests new versions for the keys that are due for rotation. Response: ScheduledRotationResponse."""
 
     heads: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MOST_HEADS)]
-    """Sealed."""
+    """The sealed metadata records."""
 
 
 class ReadAlarm(msgspec.Struct, frozen=True, array_like=True, tag=16):
-    """Asks whether the module received altered records; answered by Alarm."""
+    """Queries whether the module has received tampered records. Response: TamperAlarmResponse."""
 
 
 class ReadPromised(msgspec.Struct, frozen=True, array_like=True, tag=17):
-    """Requests the domain token that the module promised last, or has installed; answered by Proposed.
+    """Requests the domain token that the module has promised, or else the installed one. Response: TokenResponse.
 
-    Version 0.2.0 refuses it after the installation.
+    Version 0.2.0 rejects this request once the token is installed.
     """
 
 
 class ReadDiskSpace(msgspec.Struct, frozen=True, array_like=True, tag=18):
-    """Asks how much space the audit trail takes and has left; answered by DiskSpace."""
+    """Queries the size of the audit trail and the free disk space. Response: DiskSpace."""
 
 
 class ExportRandomKey(msgspec.Struct, frozen=True, array_like=True, tag=20):
-    """Requests the installed token's random key for another member; answered by HandedOver."""
+    """Requests the installed token's random key for another member. Response: ExportedRandomKey."""
 
     statement: bytes
     """The other member's signed statement that it installed the same token."""
 
 
 class ImportRandomKey(msgspec.Struct, frozen=True, array_like=True, tag=21):
-    """Gives a new member the random key of the token that added it; answered by Ingested."""
+    """Gives a new member the random key of the token that added it. Response: InstallationResponse."""
 
     sealed: bytes
-    """From HandedOver."""
+    """The content of another member's ExportedRandomKey."""
 
 
 class ReadForwardedChanges(msgspec.Struct, frozen=True, array_like=True, tag=22):
-    """Asks for the changes that services' requests for customers made since a number; answered by ForwardedChanges.
+    """Requests the changes caused by forwarded requests, after a sequence number. Response: ForwardedChanges.
 
-    Sent only to modules that read format level 3.
+    Sent only to modules that can read format level 3.
     """
 
     after: Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
 
 
 class FindPendingReplication(msgspec.Struct, frozen=True, array_like=True, tag=30):
-    """Asks which of these multi-Region keys have unsent changes; answered by PendingReplicationFound."""
+    """Queries which of these multi-Region keys have unsent changes. Response: PendingReplicationResponse."""
 
     heads: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MOST_HEADS)]
-    """Sealed."""
+    """The sealed metadata records."""
 
 
 class WriteReplication(msgspec.Struct, frozen=True, array_like=True, tag=31):
-    """Requests such a key's replication messages; answered by ReplicationWritten."""
+    """Requests the replication messages of a multi-Region key. Response: WriteReplicationResponse."""
 
     record: KeyRecord
-    """With all tokens and attachments."""
+    """The key's record, with all tokens and attachments."""
 
 
 class ApplyReplication(msgspec.Struct, frozen=True, array_like=True, tag=32):
-    """Applies a replication message to a key (``spec/multi-region.md``); answered by ReplicationApplied."""
+    """Applies a replication message to a key (``spec/multi-region.md``). Response: ApplyReplicationResponse."""
 
     replication_message: bytes
     record: KeyRecord
-    """With all tokens and attachments."""
+    """The key's record, with all tokens and attachments."""
 
 
 class ReportBoundKeys(msgspec.Struct, frozen=True, array_like=True, tag=40):
-    """Asks what became of keys that are tied to those of custom key stores; answered by BoundKeysReport."""
+    """Queries the status of keys that are bound to keys in custom key stores. Response: BoundKeysReport."""
 
     keys: Annotated[tuple[tuple[KeyBinding, bytes], ...], msgspec.Meta(max_length=MOST_HEADS)]
-    """Each with its sealed head; empty if there is none."""
+    """Each binding with the key's sealed metadata record, which is empty if there is none."""
 
 
 class FindDamage(msgspec.Struct, frozen=True, array_like=True, tag=50):
-    """Asks which parts of a key's record do not decrypt; answered by DamageFound."""
+    """Queries which parts of a key's record do not decrypt. Response: FindDamageResponse."""
 
     record: KeyRecord
-    """Without attachments."""
+    """The key's record, without attachments."""
 
 
 class DiscardDamage(msgspec.Struct, frozen=True, array_like=True, tag=51):
-    """Removes the damaged parts of a key's record; answered by DamageDiscarded."""
+    """Removes the damaged parts of a key's record. Response: DiscardDamageResponse."""
 
     approved: bytes
     """A change request that names the key and the parts to remove."""
     key: str
     """The key's ARN."""
     record: KeyRecord
-    """Without attachments."""
+    """The key's record, without attachments."""
 
 
 class UseFormatLevel(msgspec.Struct, frozen=True, array_like=True, tag=60):
-    """Tells the module which format level is in force; answered by ReadableLevel.
+    """Notifies the module of the current format level. Response: FormatLevelResponse.
 
-    Modules of version 0.1.0 refuse it and close the connection.
+    Modules of version 0.1.0 reject it and close the connection.
     """
 
     level: Level
@@ -251,7 +253,7 @@ class UseFormatLevel(msgspec.Struct, frozen=True, array_like=True, tag=60):
 class Greeting(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """The module's first message on every connection.
 
-    Not authenticated: if it was wrong, later frames do not decrypt.
+    It is not authenticated: if it was altered, later frames fail to decrypt.
     """
 
     module: encoding.ModuleIdField
@@ -306,19 +308,19 @@ class Ingested(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class Negotiated(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """The module's signed accept, for ``handshake.Offer.accepted``."""
+    """The module's signed accept message, for ``SessionOffer.verify_accept``."""
 
     accept: bytes
 
 
 class Attached(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """Frames are accepted until the session expires."""
+    """The session is attached. The module accepts frames until it expires."""
 
     expires: encoding.Milliseconds
 
 
 class Refused(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """Nothing was changed. ``number`` identifies the refusal."""
+    """The request was rejected, and nothing has changed. ``number`` identifies the Refusal."""
 
     number: int
     detail: str
@@ -341,13 +343,13 @@ class Released(msgspec.Struct, frozen=True, array_like=True, tag=11):
 
 
 class Attested(msgspec.Struct, frozen=True, array_like=True, tag=12):
-    """The module's signed statement that its former sealing keys are destroyed."""
+    """The module's signed statement that its previous sealing keys are destroyed."""
 
     attestation: bytes
 
 
 class ReceiptSigned(msgspec.Struct, frozen=True, array_like=True, tag=13):
-    """The receipt's body as this module sees it, and its signature."""
+    """The body of the receipt according to this module, and the module's signature."""
 
     body: bytes
     signature: bytes
@@ -360,7 +362,7 @@ class DueAttested(msgspec.Struct, frozen=True, array_like=True, tag=14):
 
 
 class DueEnded(msgspec.Struct, frozen=True, array_like=True, tag=15):
-    """The change to write."""
+    """The change to store, which ends the key or removes its expired material."""
 
     change: Change
 
@@ -372,18 +374,18 @@ class DueRotated(msgspec.Struct, frozen=True, array_like=True, tag=16):
 
 
 class Alarm(msgspec.Struct, frozen=True, array_like=True, tag=17):
-    """How many requests the module refused because of altered records."""
+    """How many requests the module has rejected because their records were tampered with."""
 
     module: encoding.ModuleIdField
     incarnation: encoding.Bytes16
     altered: Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
-    """Number of requests since its start."""
+    """The number of such requests since the module started."""
     reason: str
-    """Of the last one; empty if there was none."""
+    """The reason for the most recent rejection; empty if there was none."""
 
 
 class DiskSpace(msgspec.Struct, frozen=True, array_like=True, tag=18):
-    """Bytes on the disk with the module's audit trail."""
+    """The usage of the disk that holds the module's audit trail, in bytes."""
 
     module: encoding.ModuleIdField
     trail: Annotated[int, msgspec.Meta(ge=0)]
@@ -405,9 +407,9 @@ class ForwardedChanges(msgspec.Struct, frozen=True, array_like=True, tag=22):
     changes: tuple[Change, ...]
     last: Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
     signature: bytes = b""
-    """The module's Ed25519 signature over ``signed_changes``; empty without changes.
+    """The module's Ed25519 signature over ``encode_changes_for_signing``; empty if there are no changes.
 
-    The coordinator writes them as they are, and whoever is between could otherwise destroy keys.
+    The coordinator stores the changes as they are, so anyone in between could otherwise destroy keys.
     """
 
 
@@ -418,7 +420,7 @@ class PendingReplicationFound(msgspec.Struct, frozen=True, array_like=True, tag=
 
 
 class ReplicationWritten(msgspec.Struct, frozen=True, array_like=True, tag=31):
-    """A change to write first, or else the replication messages."""
+    """Either a change to store first, or the replication messages to send."""
 
     change: Change | None = None
     replication_messages: dict[Region, bytes] = {}
@@ -433,14 +435,14 @@ class ReplicationApplied(msgspec.Struct, frozen=True, array_like=True, tag=32):
 
 
 class BoundKeysReport(msgspec.Struct, frozen=True, array_like=True, tag=40):
-    """The state of each key, readable only by the key store service."""
+    """The module's signed report of each key's status, for the key store service."""
 
     request: bytes
-    """To ``reconcile`` (``core.protocols.key_store_requests``)."""
+    """A signed key store request with the task ``reconcile`` (``core.protocols.key_store_requests``)."""
 
 
 class DamageFound(msgspec.Struct, frozen=True, array_like=True, tag=50):
-    """The parts that do not decrypt."""
+    """The parts of a key's record that do not decrypt."""
 
     key: str | None
     """The key's ARN; None if the metadata record does not decrypt."""
@@ -449,7 +451,7 @@ class DamageFound(msgspec.Struct, frozen=True, array_like=True, tag=50):
 
 
 class DamageDiscarded(msgspec.Struct, frozen=True, array_like=True, tag=51):
-    """The repaired record."""
+    """The change that repairs a key's record."""
 
     change: Change | None
     """None if nothing is damaged, or everything is lost."""
@@ -458,11 +460,11 @@ class DamageDiscarded(msgspec.Struct, frozen=True, array_like=True, tag=51):
 
 
 class ReadableLevel(msgspec.Struct, frozen=True, array_like=True, tag=60):
-    """The newest format levels that the module and its clients read."""
+    """The newest format levels that the module and its clients can read."""
 
     newest: Level
     clients: dict[encoding.OperatorIdField, Level]
-    """By attached operator; the lowest, if several processes share an operator's key."""
+    """The level of each attached operator; the lowest one if several processes share an operator's key."""
 
 
 Request: TypeAlias = (
@@ -527,14 +529,14 @@ Answer: TypeAlias = (
 
 
 class Call(msgspec.Struct, frozen=True, array_like=True):
-    """A request, with the number that its answer repeats."""
+    """A request, with the number that its reply repeats."""
 
     number: CallNumber
     request: Request
 
 
 class Reply(msgspec.Struct, frozen=True, array_like=True):
-    """The answer to the call with this number; GREETING_CALL without a call."""
+    """The response to the call with this number, or an unsolicited message."""
 
     number: CallNumber
     answer: Answer
@@ -545,44 +547,44 @@ _replies: Final[encoding.StrictCodec[Reply]] = encoding.StrictCodec(Reply, "a re
 
 
 def expected(kind: type[A], answer: Answer) -> A:
-    """Return the answer if it has this type; raises FormatError."""
+    """Return the response if it has this type; raises FormatError."""
     if not isinstance(answer, kind):
-        raise FormatError("the module sent an answer of the wrong type")
+        raise FormatError(f"unexpected response from the module: expected {kind.__name__}, got {type(answer).__name__}")
     return answer
 
 
 def refused(error: Refusal) -> Refused:
-    """Return the answer for a refused request."""
+    """Return the response for a rejected request."""
     return Refused(error.number, str(error))
 
 
 def signed_changes(incarnation: bytes, after: int, answer: ForwardedChanges) -> bytes:
-    """Return what a module signs in its answer to ReadForwardedChanges."""
+    """Return the bytes that a module signs in its response to ReadForwardedChanges."""
     return msgspec.msgpack.encode((incarnation, after, answer.last, answer.changes))
 
 
 def encode_call(number: int, request: Request) -> bytes:
-    """Return the message of a call."""
+    """Encode a call as a control message."""
     return _PREFIX + _calls.encode(Call(number, request))
 
 
 def decode_call(message: Buffer) -> Call:
-    """Return the call in a message of kind CONTROL; raises FormatError."""
+    """Decode the call in a control message; raises FormatError."""
     return _calls.decode(_body(message))
 
 
 def encode_reply(number: int, answer: Answer) -> bytes:
-    """Return the message of a reply."""
+    """Encode a reply as a control message."""
     return _PREFIX + _replies.encode(Reply(number, answer))
 
 
 def decode_reply(message: Buffer) -> Reply:
-    """Return the reply in a message of kind CONTROL; raises FormatError."""
+    """Decode the reply in a control message; raises FormatError."""
     return _replies.decode(_body(message))
 
 
 def kind_of(message: Buffer) -> int:
-    """Return CONTROL or FRAME; raises FormatError for any other first byte, and for no bytes."""
+    """Return CONTROL_KIND or FRAME_KIND; raises FormatError for an empty message or any other first byte."""
     if len(message) == 0 or message[0] not in {CONTROL, FRAME}:
         raise FormatError("not a message of the module session protocol")
     return message[0]

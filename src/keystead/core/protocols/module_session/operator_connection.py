@@ -37,7 +37,7 @@ class OperatorState(Enum):
 
 
 class OperatorEvent(Enum):
-    """What changes the state."""
+    """An event that changes the state of a connection."""
 
     GREETING = "greeting"
     ATTACH = "attach"
@@ -59,7 +59,7 @@ TRANSITIONS: Final[Mapping[tuple[OperatorState, OperatorEvent], OperatorState]] 
     (OperatorState.ATTACHED, OperatorEvent.END): OperatorState.CLOSED,
     (OperatorState.CLOSED, OperatorEvent.END): OperatorState.CLOSED,
 }
-"""Everything else violates the protocol: close the connection and make a new one."""
+"""Any other transition violates the protocol: close the connection and open a new one."""
 
 
 class Greeted(msgspec.Struct, frozen=True):
@@ -69,15 +69,15 @@ class Greeted(msgspec.Struct, frozen=True):
 
 
 class Answered(msgspec.Struct, frozen=True):
-    """The answer to the oldest pending call."""
+    """The response to the oldest pending call."""
 
     answer: Answer
 
 
 class FrameRefused(msgspec.Struct, frozen=True):
-    """The module refused a frame and closes the connection.
+    """The module has rejected a frame and is closing the connection.
 
-    Not authenticated, like all control messages, so it says nothing final about a request.
+    Like all control messages, this one is not authenticated, so it does not prove that a request failed.
     """
 
     refusal: Refused
@@ -93,11 +93,11 @@ ConnectionEvent = Greeted | Answered | FrameRefused | Responded
 
 
 class OperatorEnd:
-    """Encodes calls and frames, and verifies what arrives. Holds the frame keys while attached.
+    """Encodes calls and frames, and verifies incoming messages. Holds the frame keys while attached.
 
-    It does no input or output. The caller passes every message that arrives to ``receive``, and sends what the other
-    methods return. After the event ``Greeted`` it may use ``call`` and ``attach``; after the answer ``Attached``,
-    ``seal``.
+    It performs no I/O. The caller passes every incoming message to ``receive``, and sends the bytes that the other
+    methods return. It may use ``encode_call`` and ``attach`` after the GreetingEvent, and ``seal`` after the
+    AttachResponse.
     """
 
     def __init__(self) -> None:
@@ -108,7 +108,7 @@ class OperatorEnd:
         self._frames: FrameEnd | None = None
 
     def call(self, request: Request) -> bytes:
-        """Return the message of a call. Answers arrive in the order of calls."""
+        """Return the message for a call. Responses arrive in the order of the calls."""
         self._last_call += 1
         self._calls.append((self._last_call, request))
         return encode_call(self._last_call, request)
@@ -131,7 +131,7 @@ class OperatorEnd:
         return self._frames.sender.seal(content)
 
     def receive(self, message: Buffer) -> ConnectionEvent:
-        """Return the event in a message. Raises a Refusal if it violates the protocol; then close the connection."""
+        """Return the event for a message. A protocol violation raises a Refusal; the caller must then disconnect."""
         if kind_of(message) == FRAME:
             if self._frames is None or self.state is not OperatorState.ATTACHED:
                 raise NotAttached("a frame came before a session was attached")
@@ -140,14 +140,14 @@ class OperatorEnd:
         if reply.number == GREETING_CALL:
             return self._uncalled(reply.answer)
         if not self._calls or reply.number != self._calls[0][0]:
-            raise FormatError("an answer to no call, or out of order")
+            raise FormatError("the module's reply is out of order, or matches no pending call")
         _, request = self._calls.popleft()
         if isinstance(request, Attach):
             self._move(OperatorEvent.ATTACHED if isinstance(reply.answer, Attached) else OperatorEvent.REFUSAL)
         return Answered(reply.answer)
 
     def end(self) -> None:
-        """Drop the keys."""
+        """Close the connection and discard its keys."""
         self._move(OperatorEvent.END)
         self._frames = None
 
@@ -155,7 +155,7 @@ class OperatorEnd:
         if isinstance(answer, Refused):
             return FrameRefused(answer)
         if not isinstance(answer, Greeting):
-            raise FormatError("an answer without a call")
+            raise FormatError("the module sent a reply without a call")
         self._move(OperatorEvent.GREETING)
         self.greeting = answer
         return Greeted(answer)
@@ -163,5 +163,5 @@ class OperatorEnd:
     def _move(self, event: OperatorEvent) -> None:
         after = TRANSITIONS.get((self.state, event))
         if after is None:
-            raise FormatError(f"the connection is {self.state.value}: no place for {event.value}")
+            raise FormatError(f"unexpected {event.value} while the connection is {self.state.value}")
         self.state = after

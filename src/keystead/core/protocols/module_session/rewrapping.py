@@ -1,4 +1,4 @@
-"""Content of the coordinator's frames: rewrap records, and read usage counters (``spec/module-session.md``).
+"""The content of the coordinator's frames: rewrap records, and read usage counters (``spec/module-session.md``).
 
 Responses contain no secrets. Outcomes are in the order of the records.
 """
@@ -14,9 +14,9 @@ from keystead.core.protocols.module_session.work import after_kind
 from keystead.errors import REFUSALS, FormatError, Refusal
 
 RESEAL: Final = 2
-"""First byte of a frame's content: Rewrap as request, Rewrapped as response."""
+"""The first byte of the content of a RewrapRequest or RewrapResponse."""
 USAGE: Final = 3
-"""First byte of a frame's content: nothing else as request, Usages as response."""
+"""The first byte of a UsageResponse, and the only byte of the request for it."""
 MAX_RECORDS: Final = 256
 
 Count = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
@@ -30,7 +30,7 @@ class RestingKey(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Rewrap(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Requests the same content under the newest domain key."""
+    """Requests the same records, sealed under the newest domain key."""
 
     records: Annotated[tuple[RestingKey, ...], msgspec.Meta(max_length=MAX_RECORDS)]
 
@@ -39,11 +39,11 @@ class RewrappedKey(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The outcome for one record."""
 
     change: KeyChange | None = None
-    """The change to write; None if nothing changed or the record was refused."""
+    """The change to store; None if nothing changed or the record was rejected."""
     left_behind: bool = False
     """Whether tokens stay under the old domain key because the key is marked for shredding."""
     refused: int = 0
-    """Number of the refusal; 0 if there is none."""
+    """The number of the Refusal; 0 if there is none."""
 
     def error(self) -> Refusal:
         """Return the module's refusal."""
@@ -55,7 +55,7 @@ class Rewrapped(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     outcomes: tuple[RewrappedKey, ...]
     meanwhile: Count
-    """Number of customers' requests since the last frame of records."""
+    """The number of customers' requests since the previous rewrap frame."""
 
 
 class KeyUsage(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -69,7 +69,7 @@ class KeyUsage(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Usages(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One for every domain key that the module used since its start."""
+    """The counters of every domain key that the module has used since it started."""
 
     usages: tuple[KeyUsage, ...]
 
@@ -95,7 +95,7 @@ def encode_rewrapped(outcomes: tuple[RewrappedKey, ...], meanwhile: int) -> byte
 
 
 def decode_rewrapped(content: Buffer) -> Rewrapped:
-    """Return what a response frame carries; raises FormatError."""
+    """Return the outcomes in a response frame; raises FormatError."""
     return _rewrapped.decode(after_kind(RESEAL, content))
 
 
@@ -107,7 +107,7 @@ def encode_usage_request() -> bytes:
 def decode_usage_request(content: Buffer) -> None:
     """Raise FormatError unless this is a request for usage counters."""
     if len(after_kind(USAGE, content)) > 0:
-        raise FormatError("not a request for usages")
+        raise FormatError("not a request for usage counters")
 
 
 def encode_usages(usages: tuple[KeyUsage, ...]) -> bytes:

@@ -1,7 +1,7 @@
-"""Content of front ends' frames: customers' requests and their outcomes (``spec/module-session.md``, section 5).
+"""The content of front ends' frames: customers' requests and their outcomes (``spec/module-session.md``, section 5).
 
-A frame carries many independent requests. Data that several need, such as a key's record, is included once. Each
-outcome names its request by digest, so that no caller gets another caller's answer.
+A frame carries many independent requests. Data that several of them need, such as a key's record, is included once.
+Each outcome names its request by digest, so that no caller gets another caller's response.
 """
 
 from collections.abc import Iterable
@@ -19,27 +19,27 @@ from keystead.errors import FormatError
 if TYPE_CHECKING:
     Body = Buffer
 else:
-    Body = bytes  # decoding returns bytes; encoding accepts any buffer, so that a module can wipe the answer
+    Body = bytes  # decoding returns bytes; encoding accepts any buffer, so that a module can wipe the response
 
 WORK: Final = 1
-"""First byte of a frame's content: Work as request, Outcomes as response."""
+"""The first byte of the content of a RequestFrame or ResponseFrame."""
 MAX_ITEMS: Final = 64
 MAX_KEY_STORE_REQUESTS: Final = 4
-"""Maximum number of key store answers in one request. None needs more than two."""
+"""Maximum number of key store responses in one request. No operation needs more than two."""
 Answers: TypeAlias = Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_KEY_STORE_REQUESTS)]
 OUTDATED: Final = "Outdated"
-"""Code for a request whose records were outdated. Read them again and resubmit. Not in the service model."""
+"""The request's records were outdated: read them again and resubmit. Not an AWS error code."""
 UNFINISHED: Final = "Unfinished"
-"""Code for a batch of which a part is done, with its results as the body. Resubmit it ``continued``."""
+"""A batch is partly done, and the body has the results so far. Resubmit it with ``resume_batch``."""
 NOT_READY: Final = "NotReady"
-"""Code for a request that the module is not ready for. Resubmit a little later. Not in the service model."""
+"""The module is not ready for the request: resubmit it shortly. Not an AWS error code."""
 RETRIED_CODES: Final = frozenset((OUTDATED, NOT_READY))
 _encoder: Final = msgspec.msgpack.Encoder()
 _KIND: Final = bytes((WORK,))
 _COUNT: Final = 4
-"""Bytes of the number of items that are done."""
+"""Size of the encoded number of a batch's finished items."""
 _BEFORE_BODY: Final = 37
-"""Bytes of an outcome without code and message before its body."""
+"""The number of bytes before the body in an encoded outcome that has no code and no message."""
 
 
 class Item(msgspec.Struct, frozen=True, gc=False):
@@ -53,17 +53,18 @@ class Item(msgspec.Struct, frozen=True, gc=False):
     names: tuple[str, ...] = ()
     """Alias names of a page, in the order of ``keys``."""
     answers: Answers = ()
-    """Responses of custom key stores to the requests in earlier outcomes of this item.
+    """The responses of custom key stores to the requests in earlier outcomes of this item.
 
-    A batch needs none. Instead, it has the number of its items that are done."""
+    A batch needs none, and carries the number of its finished items here instead.
+    """
     replication_message: bytes = b""
-    """From the other region that the request concerns, if there is one (``spec/multi-region.md``)."""
+    """A message from the other region that the request concerns, if any (``spec/multi-region.md``)."""
     size: int = 1
-    """How many requests it is worth; not sent."""
+    """The number of requests that this item counts as. It is not sent."""
 
 
 class PackedItem(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """An item as encoded. Refers to vouchers and records by their index in ``Work``."""
+    """An item as it is encoded. It refers to vouchers and records by their index in the RequestFrame."""
 
     proof: bytes
     voucher: int
@@ -89,22 +90,22 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The outcome of one request."""
 
     request: Bytes32
-    """SHA-256 of its body."""
+    """The SHA-256 of the request's body."""
     code: str
-    """An error of the service model, UNFINISHED or one of RETRIED_CODES; empty on success."""
+    """An AWS error code, UNFINISHED_CODE or one of RETRIED_CODES; empty on success."""
     message: str | None
     body: Body
-    """The answer as JSON; empty on errors."""
+    """The response as JSON; empty on errors."""
     change: Change | None = None
-    """Must be written before the customer is answered."""
+    """A change that must be stored before the customer gets the response."""
     key_store_request: bytes = b""
-    """Request that a custom key store must answer first. Nothing was done yet: resubmit the item with the response."""
+    """A request that a custom key store must process first. Nothing was done yet: resubmit with its response."""
     replication_message: bytes = b""
-    """For the other region, whose modules continue the request; empty with an answer."""
+    """A message for the other region, whose modules continue the request; empty if there is a response."""
 
 
 class Outcomes(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One outcome per item, in order."""
+    """The content of a response frame: one outcome per item, in order."""
 
     outcomes: tuple[Outcome, ...]
 
@@ -128,9 +129,9 @@ def after_kind(kind: int, content: Buffer) -> memoryview:
 
 
 def pack_work(requests: Iterable[tuple[Item, bytes]], most: float = inf) -> Work:
-    """Return the content for these items, each with the voucher of its proof.
+    """Return the content of a frame for these items, each given with the voucher of its proof.
 
-    Stops before the size exceeds about ``most`` bytes, but includes at least one item.
+    Packing stops before the size exceeds about ``max_bytes``, but includes at least one item.
     """
     vouchers: dict[bytes, int] = {}
     records: list[KeyRecord] = []
@@ -153,15 +154,15 @@ def pack_work(requests: Iterable[tuple[Item, bytes]], most: float = inf) -> Work
 
 
 def continued(batch: Item, done: int) -> Item:
-    """Return a batch of which this many items are done."""
+    """Return the item that continues a batch after its first ``done`` items."""
     return replace(batch, answers=(done.to_bytes(_COUNT, "big"),))
 
 
 def done_before(answers: Answers, items: int) -> int:
-    """Return how many of a batch's items are done; raises FormatError if none would be left."""
+    """Return how many of a batch's items are finished; raises FormatError if none would be left."""
     done = int.from_bytes(answers[0], "big") if answers else 0
     if len(answers) > 1 or done >= items:
-        raise FormatError("a batch that is done, or no number of its items")
+        raise FormatError("the batch is already finished, or its progress is malformed")
     return done
 
 
@@ -175,6 +176,7 @@ def decode_work(content: Buffer) -> Work:
     work = _work.decode(after_kind(WORK, content))
     vouchers, records = range(len(work.vouchers)), range(len(work.records))
     for item in work.items:
+        # The front end (T3) chooses these indexes. Reject negative ones too, which Python would accept.
         if item.voucher not in vouchers or any(place not in records for place in item.keys):
             raise FormatError("a request refers to a voucher or record that is not in the frame")
     return work
@@ -183,8 +185,8 @@ def decode_work(content: Buffer) -> Work:
 def encode_outcomes(outcomes: Outcomes) -> bytearray:
     """Return the content of a response frame, in a buffer that the module wipes after encrypting it.
 
-    Bodies in a ``bytearray`` are secret. The encoder moves its output when it needs more room and leaves copies, so it
-    encodes zeros in their place, which are overwritten afterwards.
+    Bodies in a ``bytearray`` are secret. The encoder leaves copies behind when it grows its buffer, so it is given
+    zeros instead of these bodies. The zeros are overwritten afterwards.
     """
     if not any(type(outcome.body) is bytearray for outcome in outcomes.outcomes):
         return bytearray(_KIND + _outcomes.encode(outcomes))
@@ -210,9 +212,9 @@ def decode_outcomes(content: Buffer) -> Outcomes:
 
 
 def _place(record: KeyRecord, records: list[KeyRecord], places: dict[tuple[object, ...], int]) -> int:
-    """Return the record's index in the frame. Adds it unless an equal one is there.
+    """Return the record's index in the frame, adding the record unless an equal one is already there.
 
-    ``places`` has the first index for each metadata record with these tokens and attachments.
+    ``indexes`` has the first index for each metadata record with these tokens and attachments.
     """
     if records and records[-1] is record:  # many requests in a row use the same key
         return len(records) - 1
