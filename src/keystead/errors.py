@@ -8,25 +8,25 @@
     │   ├── SignatureError      a signature or MAC is invalid
     │   ├── SessionError        an operator's session with a module, or a frame in it
     │   ├── ProofError          the proof that a client signed a request
-    │   ├── DomainError         a change of the domain, or a module's place in it
+    │   ├── DomainError         a change of the domain, or a module's membership
     │   ├── RecordError         a stored record does not match its key metadata
     │   ├── RotationError       rotation of domain keys
     │   ├── ShreddingError      shredding and deletion of customers' keys
     │   ├── RotationNotDue      automatic rotation of a customer's key
     │   ├── NotKept             the module cannot write its state
     │   ├── NotReady            the module needs a moment; retry
-    │   ├── DeviceUnavailable   the device with the module's keys does not answer
+    │   ├── DeviceUnavailable   the device with the module's keys does not respond
     │   ├── NotInDevice         the device has no copy of a customer's key yet
     │   ├── FormatLevelError    the installation's upgrade is unfinished
     │   └── AuditError          a module's audit trail
     ├── RepositoryError         the database rejected an operation; nothing was changed
     ├── PeerUnavailable         another process is unreachable or too slow
-    ├── KeyStoreRequired        a custom key store must do its part first
+    ├── KeyStoreRequired        a custom key store must process a request first
     └── OperatorError           an error message for the command line, with the next step
         ├── UsageError          invalid arguments
         ├── ForbiddenError      a rule forbids the action
-        ├── UnreachableError    a process that is needed does not answer
-        └── NotFoundError       a named thing does not exist
+        ├── UnreachableError    a required process does not respond
+        └── NotFoundError       the named resource does not exist
 
 ``core.protocols.aws_json.rendering`` turns a ServiceError into an HTTP response, and ``keystead.cli`` prints an
 OperatorError. Clients see any other error as an internal failure without details. A Refusal crosses the wire as its
@@ -44,7 +44,7 @@ class ServiceError(KeysteadError):
     """An AWS KMS error, as the client receives it.
 
     ``code`` is the name in the AWS service model, such as "ValidationException". ``message`` is None for errors that
-    AWS KMS sends without a text.
+    AWS KMS sends without one.
     """
 
     def __init__(self, code: str, message: str | None = None) -> None:
@@ -306,7 +306,7 @@ class RemovedOperator(DomainError):
 
 
 class InstallationDenied(DomainError):
-    """The coordinator does not install the token; the message says why."""
+    """The coordinator will not install the token; the message gives the reason."""
 
     number = 74
 
@@ -342,7 +342,7 @@ class NoKeeper(DomainError):
 
 
 class NotExportable(DomainError):
-    """The module's domain keys are in a device, which does not give them to everyone whom this concerns."""
+    """The module's domain keys are in a device, which cannot export them to every recipient."""
 
     number = 84
 
@@ -372,7 +372,7 @@ class MaterialLost(RecordError):
 
 
 class RotationError(Refusal):
-    """The request about the rotation of domain keys is invalid."""
+    """The request concerning the rotation of domain keys is invalid."""
 
     number = 90
 
@@ -384,19 +384,19 @@ class MayNotRewrap(RotationError):
 
 
 class RotationDenied(RotationError):
-    """The coordinator does not carry out the rotation order; the message says why."""
+    """The coordinator will not carry out the rotation request; the message gives the reason."""
 
     number = 92
 
 
 class DropDenied(RotationError):
-    """The domain key cannot be retired or dropped yet; the message says why."""
+    """The domain key cannot be retired or dropped yet; the message gives the reason."""
 
     number = 93
 
 
 class ShreddingError(Refusal):
-    """The request about the shredding or deletion of a key is invalid."""
+    """The request concerning the shredding or deletion of a key is invalid."""
 
     number = 95
 
@@ -432,43 +432,43 @@ class RotationNotDue(Refusal):
 
 
 class NotKept(Refusal):
-    """The module cannot write to its disk, which is full or broken."""
+    """The module cannot write its state, because its disk is full or faulty."""
 
     number = 156
 
 
 class NotReady(Refusal):
-    """The module is still preparing, for example an RSA key; retry soon."""
+    """The module is not ready yet, for example because it is generating an RSA key; retry soon."""
 
     number = 157
 
 
 class DeviceUnavailable(Refusal):
-    """The hardware security module that has the module's keys does not answer, or refuses to use them."""
+    """The hardware security module that holds the module's keys does not respond, or refuses to use them."""
 
     number = 158
 
 
 class NotInDevice(Refusal):
-    """The module's hardware security module has no copy of a customer's key yet; the next rotation gives it one."""
+    """The module's hardware security module has no copy of a customer's key until the next domain key rotation."""
 
     number = 159
 
 
 class FormatLevelError(Refusal):
-    """The format level of the installation does not allow it."""
+    """The installation's format level does not allow the operation."""
 
     number = 180
 
 
 class NeedsHigherLevel(FormatLevelError):
-    """It would write a form of data that processes of an earlier version cannot read."""
+    """The operation would write a data format that processes of an earlier version cannot read."""
 
     number = 181
 
 
 class ProcessesTooOld(FormatLevelError):
-    """Some processes cannot read the new forms, or do not answer."""
+    """Some processes cannot read the new formats, or do not respond."""
 
     number = 182
 
@@ -480,25 +480,25 @@ class AuditError(Refusal):
 
 
 class TrailBroken(AuditError):
-    """A part of the audit trail does not follow the part before it."""
+    """An audit file does not continue the previous one."""
 
     number = 161
 
 
 class NotWrittenDown(AuditError):
-    """The module cannot write its audit trail, so it answers no requests."""
+    """The module cannot write its audit trail, so it serves no requests."""
 
     number = 162
 
 
 class PartUnavailable(AuditError):
-    """The module does not have this part of its audit trail any more, or is still writing it."""
+    """The module no longer has this audit file, or is still writing it."""
 
     number = 163
 
 
 class NotArchived(AuditError):
-    """The acknowledgement of the archive does not allow the module to remove this part of its audit trail."""
+    """The archiver's acknowledgment does not allow the module to remove this audit file."""
 
     number = 164
 
@@ -520,7 +520,7 @@ class QuotaExceeded(RepositoryError):
 
 
 class FencedError(RepositoryError):
-    """The domain key accepts no new records."""
+    """The write fence rejects new records under this domain key."""
 
 
 class ChangesStopped(RepositoryError):
@@ -532,7 +532,7 @@ class KeyRolledBack(RepositoryError):
 
 
 class LeaseLost(RepositoryError):
-    """Another process has taken over the part of this one."""
+    """Another process has taken over this process's lease."""
 
 
 class RepositoryUnavailable(RepositoryError):
@@ -544,7 +544,7 @@ class RepositoryBusy(RepositoryUnavailable):
 
 
 class PeerUnavailable(KeysteadError):
-    """Another process is unreachable, or did not answer in time."""
+    """Another process is unreachable, or did not respond in time."""
 
 
 class KeyStoreRequired(KeysteadError):
@@ -556,9 +556,10 @@ class KeyStoreRequired(KeysteadError):
 
 
 class OperatorError(KeysteadError):
-    """An error message for the person at the terminal, and the next step.
+    """An error message for the person at the terminal, with the next step.
 
-    ``may_pass`` marks errors that can disappear by themselves, such as a lock held by a process that is shutting down.
+    ``is_transient`` marks errors that can disappear by themselves, such as a lock held by a process that is shutting
+    down.
     """
 
     def __init__(self, problem: str, next_step: str, *, may_pass: bool = False) -> None:
@@ -577,11 +578,11 @@ class ForbiddenError(OperatorError):
 
 
 class UnreachableError(OperatorError):
-    """A process that the command needs does not answer."""
+    """A process that the command needs does not respond."""
 
 
 class NotFoundError(OperatorError):
-    """The named thing does not exist, or cannot be read."""
+    """The named resource does not exist, or cannot be read."""
 
 
 def _subclasses_by_number(root: type[Refusal]) -> dict[int, type[Refusal]]:
@@ -592,4 +593,4 @@ def _subclasses_by_number(root: type[Refusal]) -> dict[int, type[Refusal]]:
 
 
 REFUSALS: dict[int, type[Refusal]] = _subclasses_by_number(Refusal)
-"""Each refusal by its number on the wire."""
+"""Each Refusal class by the number that identifies it on the wire."""

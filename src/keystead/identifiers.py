@@ -1,4 +1,4 @@
-"""Identifier types, and their canonical text forms.
+"""Identifier types, and their canonical string formats.
 
 A key id is a lower-case UUID, or ``mrk-`` followed by 32 lower-case hexadecimal digits. Ids of modules, operators and
 domain keys are 16 bytes, ids of domains 32 bytes; as text they are lower-case hexadecimal.
@@ -35,7 +35,7 @@ _ARN_PARTS: Final = 6
 
 
 def is_key_id(text: str) -> bool:
-    """Whether the text is a key id in canonical form."""
+    """Whether the string is a key id in canonical form."""
     return _KEY_ID.fullmatch(text) is not None
 
 
@@ -48,17 +48,17 @@ def format_key_id(raw: bytes | bytearray, *, multi_region: bool) -> KeyId:
 
 
 def is_alias_name(text: str) -> bool:
-    """Whether the text is a valid alias name."""
+    """Whether the string is a valid alias name."""
     return _ALIAS.fullmatch(text) is not None
 
 
 def is_account_id(text: str) -> bool:
-    """Whether the text is a 12-digit account id."""
+    """Whether the string is a 12-digit account id."""
     return _ACCOUNT.fullmatch(text) is not None
 
 
 def is_region(text: str) -> bool:
-    """Whether the text is a valid region name in the ``aws`` partition."""
+    """Whether the string is a valid region name in the ``aws`` partition."""
     return _REGION.fullmatch(text) is not None
 
 
@@ -71,7 +71,7 @@ class Arn(msgspec.Struct, frozen=True):
     """``key/KEY_ID`` or ``alias/NAME``."""
 
     def __str__(self) -> str:
-        """Return the ARN as text."""
+        """Return the ARN as a string."""
         return f"arn:{PARTITION}:kms:{self.region}:{self.account}:{self.resource}"
 
 
@@ -91,14 +91,14 @@ def root_arn(account: str) -> PrincipalArn:
 
 
 def key_id_from_arn(arn: str) -> KeyId | None:
-    """Return the key id in a key's ARN, or None if the text is not the ARN of a key."""
+    """Return the key id in a key's ARN, or None if the string is not a key ARN."""
     found = parse_arn(arn)
     key_id = "" if found is None else found.resource.removeprefix("key/")
     return KeyId(key_id) if is_key_id(key_id) else None
 
 
 def parse_arn(text: str) -> Arn | None:
-    """Parse the ARN of a KMS key or alias; return None for any other text."""
+    """Parse the ARN of a KMS key or alias; return None for any other string."""
     parts = text.split(":", _ARN_PARTS - 1)
     if len(parts) != _ARN_PARTS or parts[:3] != ["arn", PARTITION, "kms"]:
         return None

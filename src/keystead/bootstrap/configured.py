@@ -1,7 +1,9 @@
-"""Reads what a role's configuration names: identities and domains at the start, and again what may change later.
+"""Loads what a service's configuration names, and reloads the parts that may change while the service runs.
 
-While a role runs it follows the module addresses in its configuration, the register of principals, its certificate, and
-the domains of other regions. A wrong address does no harm, because modules are authenticated.
+A running service watches the module addresses in its configuration, the identity store and its certificate. A wrong
+address does no harm, because modules are authenticated.
+
+The security module must not import this file, which loads the client side of its protocol.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -24,14 +26,13 @@ from keystead.primitives.openssh import OperatorKey
 from keystead.transport.session_keeper import OperatorIdentity
 
 LOOK: Final = 1.0
-"""Seconds between two reads of the configuration."""
 LOOK_AT_REGISTER: Final = 0.5
-"""Seconds between two reads of the register, so that a removed principal is refused within one second."""
+"""Short enough that a removed principal is rejected within one second."""
 Configuration = TypeVar("Configuration", bound=msgspec.Struct)
 
 
 def operator_identity(key_file: str) -> OperatorIdentity:
-    """Return the operator identity in an OpenSSH private key file; raises OperatorError."""
+    """Load the operator identity from an OpenSSH private key file; raises OperatorError."""
     try:
         key = OperatorKey.load(to_utf8(Path(key_file).read_bytes()))
     except OSError as error:
@@ -46,7 +47,7 @@ def operator_identity(key_file: str) -> OperatorIdentity:
 
 
 def pinned_domains(regions: Sequence[role_configuration.RegionOfDomain]) -> dict[Region, DomainDirectory]:
-    """Return the domain of each region; raises OperatorError if there is no region, or one is repeated or misspelt."""
+    """Load the domain of each region; raises OperatorError if there is no region, or one is repeated or invalid."""
     found = {Region(region.region): pinned_domain(region.domain_directory, region.domain) for region in regions}
     if not found or len(found) < len(regions) or not all(map(is_region, found)):
         raise OperatorError(
@@ -56,7 +57,7 @@ def pinned_domains(regions: Sequence[role_configuration.RegionOfDomain]) -> dict
 
 
 def tcp_address(text: str) -> tuple[str, int]:
-    """Return host and port of ``HOST:PORT``; raises OperatorError."""
+    """Split ``HOST:PORT`` into host and port; raises OperatorError."""
     host, _, port = text.rpartition(":")
     if not host or not port.isdecimal():
         raise OperatorError(
@@ -70,11 +71,11 @@ WithRegions: TypeAlias = (
     | role_configuration.CryptographyConfiguration
     | role_configuration.StorageConfiguration
 )
-"""Configuration of a role that connects to the modules of several regions."""
+"""The configuration of a service that connects to the modules of several regions."""
 
 
 class ModuleUser(Protocol):
-    """Connects to the modules of a domain."""
+    """A pool of connections to the modules of a domain."""
 
     def use(self, addresses: Sequence[str], remote: Sequence[str], /) -> None:
         """Connect to the modules at these addresses on this host and on others, and to no others."""
@@ -83,9 +84,9 @@ class ModuleUser(Protocol):
 async def follow_modules(
     config: Path, kind: type[Configuration], use: Callable[[Configuration], None], report: Callable[[str], object]
 ) -> None:
-    """Call ``use`` with the current configuration again and again until cancelled; report each new problem once."""
+    """Poll the configuration and pass it to ``use``, until cancelled; report each new problem once."""
 
-    async def look() -> str:
+    async def reload() -> str:
         try:
             configuration = other_hosts.load_role(config, kind)
         except OperatorError as error:
@@ -93,7 +94,7 @@ async def follow_modules(
         use(configuration)
         return ""
 
-    await poll_and_report(LOOK, look, report)
+    await poll_and_report(LOOK, reload, report)
 
 
 class Reloadable(Protocol):
@@ -104,16 +105,16 @@ class Reloadable(Protocol):
 
 
 async def follow_register(refresh: Callable[[], Awaitable[object]], report: Callable[[str], object]) -> None:
-    """Reload the register when it changes, until cancelled; report each new problem once."""
+    """Reload the identity store when it changes, until cancelled; report each new problem once."""
 
-    async def look() -> str:
+    async def reload() -> str:
         try:
             await refresh()
         except (FormatError, SealError, OSError) as error:
             return str(error)
         return ""
 
-    await poll_and_report(LOOK_AT_REGISTER, look, report)
+    await poll_and_report(LOOK_AT_REGISTER, reload, report)
 
 
 async def follow_certificate(
@@ -121,7 +122,7 @@ async def follow_certificate(
 ) -> None:
     """Reload the certificate when its files change, until cancelled; report each new problem once."""
 
-    async def look() -> str:
+    async def reload() -> str:
         try:
             if certificate.refresh():
                 renewed()
@@ -129,7 +130,7 @@ async def follow_certificate(
             return error.problem
         return ""
 
-    await poll_and_report(LOOK, look, report)
+    await poll_and_report(LOOK, reload, report)
 
 
 def use_in_each_region(

@@ -1,7 +1,10 @@
-"""The recipe of the security module. It imports only what the module needs.
+"""The entry point of the security module.
+
+Everything that this file imports, directly or not, runs next to the domain keys.
+``tests/unit/bootstrap/test_loading.py`` therefore pins the list of loaded files.
 
 The process runs the self-tests of its primitives and hardens itself before it reads a secret or accepts a connection.
-All libraries must be loaded by then.
+All libraries must be loaded by then, because the seccomp filter forbids new executable memory.
 """
 
 import asyncio
@@ -45,9 +48,7 @@ from keystead.transport.device_client import DeviceClient
 from keystead.transport.unix import SCHEME, UnixNetwork
 
 SIGNED_AFTER: Final = 10.0
-"""Seconds between two signatures of the audit trail."""
 DEVICE_PAUSE: Final = 0.5
-"""Seconds between attempts to reach a device that does not answer."""
 _DOMAIN_ID = 32
 
 
@@ -66,7 +67,7 @@ def serve_with(configuration: ModuleConfiguration, randomness: Randomness) -> No
         attested = attestation(configuration.attestation_roots, randomness)
         hardening = process.harden_process(strict=configuration.strict, confined=True)
         disk = HostDisk(Path(configuration.directory))
-        # Before anything is read: two processes of one module could make promises that contradict each other.
+        # Lock the directory before reading it: two processes of one module could make contradictory promises.
         disk.hold()
         run(_serve(configuration, attested, disk, clock, randomness, event_log, hardening))
 
@@ -119,7 +120,7 @@ async def _serve(
             await _listen(module, configuration, partners, started)
         finally:
             module.close()
-            with suppress(OSError):  # the next start tolerates what it would cut off
+            with suppress(OSError):  # the next start tolerates a file whose unused end was not truncated
                 log.close()
             event_log.event("module stopped", name=configuration.name)
 
@@ -152,14 +153,13 @@ async def _listen(
 
 
 async def _sign(module: SecurityModule) -> None:
-    """Sign the audit trail at intervals, until cancelled."""
     while True:
         await asyncio.sleep(SIGNED_AFTER)
         module.sign_trail()
 
 
 async def _try_device(module: SecurityModule) -> None:
-    """Return to the service once a lost device answers again, until cancelled."""
+    """Put the module back in service once a lost device responds again. Runs until cancelled."""
     while True:
         await asyncio.sleep(DEVICE_PAUSE)
         module.try_device()
@@ -170,12 +170,12 @@ def _log_problems(event_log: EventLog) -> Callable[[str], None]:
 
 
 def _halt() -> None:
-    """Stop in order; the supervisor then restarts the module from its durable state."""
+    """Shut down cleanly. The supervisor then restarts the module from its durable state."""
     signal.raise_signal(signal.SIGTERM)
 
 
 def attestation(files: Sequence[str], randomness: Randomness) -> Attestation:
-    """Return the verifier of attestation documents that lead to these root certificates; raises OperatorError."""
+    """Return a verifier of attestation documents that trusts these root certificates; raises OperatorError."""
     if not files:
         return NoTrustedRoots()
     # X.509 takes 10 ms to load.
@@ -199,7 +199,7 @@ def attestation(files: Sequence[str], randomness: Randomness) -> Attestation:
 
 
 def _pinned(path: Path) -> DomainId | None:
-    """Return the domain that the module may join, read from its file each time; None if there is none."""
+    """Read the id of the domain that the module may join; None if there is none. The file may change at any time."""
     try:
         pinned = bytes.fromhex(decode_text(path.read_bytes()))
     except (FileNotFoundError, ValueError, FormatError):
@@ -211,13 +211,15 @@ def _pinned(path: Path) -> DomainId | None:
 async def root_slot(
     configuration: ModuleConfiguration, disk: Disk, randomness: Randomness, event_log: EventLog
 ) -> AsyncIterator[RootSlot]:
-    """Open the module's root slot, and keep the root secrets of other modules meanwhile; raises OperatorError.
+    """Open the module's root slot, and run the escrow for other modules meanwhile; raises OperatorError.
 
-    With a root slot in memory, this waits until another live module returns the secret; in a device, until it answers.
+    For a slot in memory, this waits until another running module returns the secret. For a slot in a device, it waits
+    until the device responds.
     """
     listener = None
     if configuration.keeper is not None:
         escrow = RootSecretEscrow(randomness)
+        # Unlike the module's other sockets, this one is never opened to the group: whoever can connect gets secrets.
         listener = await UnixNetwork().listen(configuration.keeper, partial(EscrowConnection, escrow))
     try:
         if configuration.root_slot == "file":
@@ -257,7 +259,7 @@ async def _device_slot(configuration: ModuleConfiguration, event_log: EventLog) 
 
 
 def _answering(device: Device, event_log: EventLog) -> RootSlot | None:
-    """Return the root slot in a device, or None if the device does not answer."""
+    """Return the root slot in a device, or None if the device does not respond."""
     try:
         slot = DeviceRootSlot(device)
         slot.secrets()
@@ -284,6 +286,7 @@ async def _memory_slot(
         _name(disk, randomness), module_file.stored_generation(disk), partial(module_file.opens, disk), randomness
     )
     escrows = partial(_others, configuration.keepers, configuration.keeper)
+    # ``own_user_only`` stops another local user (T9) from collecting root secrets by posing as an escrow.
     clients = EscrowClients(slot, UnixNetwork(own_user_only=True), escrows, randomness, event_log)
     running = asyncio.create_task(clients.run())
     try:
@@ -305,7 +308,7 @@ def _name(disk: Disk, randomness: Randomness) -> bytes:
 
 
 def _others(pattern: str, own: str | None) -> frozenset[str]:
-    """Return the addresses of the other modules' escrows; its own would lose the secret with the module."""
+    """Return the addresses of the other modules' escrows. The module's own would lose the secret when it stops."""
     found = set()
     for address in sockets_like(pattern):
         with suppress(FileNotFoundError):

@@ -1,4 +1,4 @@
-"""X.509: the names in a certificate, and verification of a signer's chain (RFC 5280)."""
+"""X.509 certificates (RFC 5280): read names and expiry, create self-signed ones, and verify attestation chains."""
 
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
@@ -42,9 +42,9 @@ from keystead.errors import FormatError, SignatureError
 
 
 def expires(pem: bytes) -> float:
-    """Return when the first of the certificates in PEM text expires, in seconds since the Unix epoch.
+    """Return the earliest expiry among PEM certificates, in seconds since the Unix epoch.
 
-    Raises FormatError if there is none.
+    Raises FormatError if there is no certificate.
     """
     try:
         return min(one.not_valid_after_utc.timestamp() for one in load_pem_x509_certificates(pem))
@@ -53,11 +53,11 @@ def expires(pem: bytes) -> float:
 
 
 Roots = NewType("Roots", Store)
-"""The roots of trust."""
+"""The root certificates that attestation documents must lead to."""
 SIGNATURE: Final = 96
 """Size of an ES384 signature (RFC 9053, section 2.1): two numbers of 48 bytes."""
 _LIFE: Final = timedelta(days=3650)
-"""Of a certificate that clients have a copy of."""
+"""The validity period of a self-signed certificate, which clients pin."""
 _USES: Final = (
     "digital_signature",
     "content_commitment",
@@ -87,9 +87,9 @@ def names(pem: bytes) -> tuple[str, ...]:
 
 
 def self_signed(hosts: Sequence[str], now: int) -> tuple[bytes, bytes]:
-    """Return a new certificate for a server with these names, which clients must trust as it is, and its key; both PEM.
+    """Return a new self-signed server certificate for these hosts and its private key, both in PEM.
 
-    ``now`` is in milliseconds since the epoch.
+    Clients must trust this certificate directly. ``now`` is in milliseconds since the epoch.
     """
     key = generate_private_key(SECP256R1())
     begin = datetime.fromtimestamp(now / 1000, UTC)
@@ -110,7 +110,7 @@ def self_signed(hosts: Sequence[str], now: int) -> tuple[bytes, bytes]:
 
 
 def general_name(host: str) -> GeneralName:
-    """Return a host name or address as certificates have it."""
+    """Convert a host name or IP address to a subject alternative name."""
     try:
         return IPAddress(ip_address(host))
     except ValueError:
@@ -118,7 +118,7 @@ def general_name(host: str) -> GeneralName:
 
 
 def read_roots(pem: bytes) -> Roots:
-    """Return the certificates in PEM text as roots; raises FormatError if there are none, or keys not on P-384."""
+    """Load PEM certificates as roots of trust; raises FormatError if there are none, or a key is not on P-384."""
     try:
         certificates = load_pem_x509_certificates(pem)
     except ValueError:
@@ -141,7 +141,8 @@ def verify(
         SignatureError: the chain does not lead to a root now, or the signature does not verify.
     """
     leaf, *others = certificates = [_loaded(encoded) for encoded in (certificate, *bundle)]
-    if len(set(map(_name, certificates))) != len(certificates):  # otherwise the library could try many chains
+    # Stops a denial of service: with repeated names, the library could try a huge number of chains.
+    if len(set(map(_name, certificates))) != len(certificates):
         raise FormatError("two certificates with the same subject name")
     key, *_ = [_key(loaded) for loaded in certificates]  # the library's default policy would also accept P-256
     if len(signature) != SIGNATURE:
@@ -160,9 +161,10 @@ def _loaded(der: bytes) -> Certificate:
         certificate = load_der_x509_certificate(der)
         algorithm = certificate.public_key_algorithm_oid
         signed_with = certificate.signature_algorithm_oid
-    except Exception:  # noqa: BLE001 - hostile bytes; the library has errors of several kinds for them
+    except Exception:  # noqa: BLE001 - the library raises several kinds of exceptions for malformed input
         raise FormatError("not a certificate") from None
-    if algorithm != PublicKeyAlgorithmOID.EC_PUBLIC_KEY:  # the library may take minutes to load other keys
+    # Stops a denial of service: the library may take minutes to load other types of keys.
+    if algorithm != PublicKeyAlgorithmOID.EC_PUBLIC_KEY:
         raise FormatError("a certificate whose key is not on P-384")
     if signed_with != SignatureAlgorithmOID.ECDSA_WITH_SHA384:
         raise FormatError("a certificate that is not signed with ECDSA and SHA-384")
@@ -199,18 +201,18 @@ def _verify_chain(leaf: Certificate, others: list[Certificate], roots: Roots, no
 
 def _signs_certificates(_policy: Policy, _certificate: Certificate, usage: KeyUsage) -> None:
     if not usage.key_cert_sign:
-        raise ValueError("not a key that signs certificates")
+        raise ValueError("the key usage does not allow signing certificates")
 
 
 def _signs(_policy: Policy, _certificate: Certificate, usage: KeyUsage | None) -> None:
     if usage is not None and not usage.digital_signature:
-        raise ValueError("not a key that signs")
+        raise ValueError("the key usage does not allow signatures")
 
 
 # The library's default policy is for web servers. These certificates name no host.
 _AUTHORITY: Final = (
     ExtensionPolicy.permit_all()
-    .require_present(BasicConstraints, Criticality.AGNOSTIC, None)  # where the library finds out who is an authority
+    .require_present(BasicConstraints, Criticality.AGNOSTIC, None)  # the library checks the CA flag itself
     .require_present(KeyUsage, Criticality.AGNOSTIC, _signs_certificates)
 )
 _SIGNER: Final = ExtensionPolicy.permit_all().may_be_present(KeyUsage, Criticality.AGNOSTIC, _signs)

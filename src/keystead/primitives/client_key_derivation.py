@@ -1,6 +1,6 @@
 """Derives the keys of AWS Signature Version 4A from secret access keys (``spec/signed-requests.md``, section 1).
 
-Only commands on their owner's machine do: the service has public keys alone.
+Only commands on the key owner's machine use this file. The service has only the public keys.
 """
 
 from typing import Final
@@ -18,7 +18,7 @@ _ORDER: Final = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC6325
 
 
 def public_key_of(access_key_id: str, secret_access_key: bytes) -> bytes:
-    """Return the public key of an access key."""
+    """Derive the public key of an access key, as SubjectPublicKeyInfo in DER."""
     for number in range(1, _CANDIDATES + 1):
         derivation = KBKDFHMAC(
             algorithm=SHA256(),
@@ -35,4 +35,4 @@ def public_key_of(access_key_id: str, secret_access_key: bytes) -> bytes:
         if candidate <= _ORDER - 2:
             public = ec.derive_private_key(candidate + 1, ec.SECP256R1()).public_key()
             return public.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
-    raise FormatError("no key follows from this secret access key")
+    raise FormatError("cannot derive a key from this secret access key")

@@ -1,6 +1,6 @@
 """Public keys of AWS Signature Version 4A: ECDSA on P-256 with SHA-256 (FIPS 186-5).
 
-They are SubjectPublicKeyInfo with an uncompressed point, the one form that each key has here.
+Only one encoding is accepted, SubjectPublicKeyInfo with an uncompressed point, so that each key has one digest.
 """
 
 from functools import lru_cache
@@ -13,7 +13,6 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from keystead.errors import FormatError, SignatureError
 
 SIZE: Final = 91
-"""Bytes of a public key."""
 _BEFORE_POINT: Final = bytes.fromhex("3059301306072a8648ce3d020106082a8648ce3d030107034200")
 _UNCOMPRESSED: Final = b"\x04"
 _CACHED: Final = 256
@@ -21,7 +20,7 @@ _ecdsa: Final = ec.ECDSA(SHA256())
 
 
 def require_public_key(public: bytes) -> None:
-    """Raise FormatError unless this is a public key on the curve, in its one form."""
+    """Raise FormatError unless this is a canonically encoded public key on the curve."""
     _loaded(public)
 
 

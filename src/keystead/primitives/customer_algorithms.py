@@ -1,7 +1,7 @@
-"""Maps the service model's algorithm names to parameters of the cryptography library.
+"""Maps the algorithm names of AWS KMS to parameters of the cryptography library.
 
-RSASSA and RSAES of PKCS #1 v2.2, ECDSA of FIPS 186-5, HMAC of FIPS 198-1. The PSS salt is as long as the digest, MGF1
-uses the hash of the message, OAEP has no label.
+The algorithms are RSASSA and RSAES from PKCS #1 v2.2, ECDSA from FIPS 186-5, and HMAC from FIPS 198-1. The PSS salt is
+as long as the digest, MGF1 uses the same hash as the message, and OAEP has no label.
 """
 
 from typing import Final
@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.asymmetric.utils import Prehashed
 from cryptography.hazmat.primitives.hashes import SHA1, SHA224, SHA256, SHA384, SHA512, HashAlgorithm
 
 _HASHES: Final[dict[str, HashAlgorithm]] = {
-    "SHA_1": SHA1(),  # noqa: S303 - what RSAES_OAEP_SHA_1 is; OAEP does not rest on collisions
+    "SHA_1": SHA1(),  # noqa: S303 - for RSAES_OAEP_SHA_1; OAEP does not rely on collision resistance
     "SHA_224": SHA224(),
     "SHA_256": SHA256(),
     "SHA_384": SHA384(),
@@ -20,7 +20,7 @@ _HASHES: Final[dict[str, HashAlgorithm]] = {
 
 
 def hash_of(algorithm: str) -> HashAlgorithm:
-    """Return the hash in an algorithm's name."""
+    """Return the hash function that an algorithm's name ends with."""
     return _HASHES[algorithm[algorithm.rindex("SHA_") :]]
 
 
@@ -31,9 +31,9 @@ def oaep(algorithm: str) -> padding.OAEP:
 
 
 def signing(algorithm: str, *, digested: bool) -> tuple[object, ...]:
-    """Return the arguments of the library's ``sign`` and ``verify`` that follow the message.
+    """Return the arguments that follow the message in the library's ``sign`` and ``verify``.
 
-    ``digested`` says that the message is a digest.
+    ``prehashed`` means that the message is already a digest.
     """
     if not algorithm.startswith(("RSASSA", "ECDSA")):
         return ()

@@ -26,7 +26,10 @@ def sha256(first: Buffer = b"", *others: Buffer) -> bytes:
 
 
 def labelled_digest(label: Label, *parts: Buffer) -> bytes:
-    """Return the SHA-256 of a label and a list of parts, each after its length (u32), so that no two lists collide."""
+    """Return the SHA-256 of a label and a list of parts.
+
+    Each part has a 32-bit length prefix, so lists are unambiguous.
+    """
     digest = hashlib.sha256(label.value + b"\x00")
     for part in parts:
         digest.update(len(part).to_bytes(4, "big"))
@@ -35,7 +38,7 @@ def labelled_digest(label: Label, *parts: Buffer) -> bytes:
 
 
 def fingerprint(digest: bytes) -> str:
-    """Return a digest as people compare it, in the form of ``ssh-keygen -l``."""
+    """Format a digest for comparison by people, like ``ssh-keygen -l`` does."""
     return f"SHA256:{base64.b64encode(digest).decode().rstrip('=')}"
 
 
@@ -46,12 +49,12 @@ def require_equal(expected: Buffer, other: Buffer) -> None:
 
 
 class Mac:
-    """HMAC-SHA-256 under one key. Keeps the initialized HMAC, not the key."""
+    """HMAC-SHA-256 under one key. It stores the initialized HMAC state, not the key."""
 
     __slots__ = ("_keyed",)
 
     def __init__(self, key: Buffer) -> None:
-        """Take a key. Keys of our own have at least 32 bytes."""
+        """Initialize the HMAC. The keys that Keystead generates have at least 32 bytes."""
         self._keyed = HMAC(key, SHA256())
 
     def __repr__(self) -> str:
@@ -76,7 +79,7 @@ class Mac:
 
 
 def authentication_code(key: Buffer, algorithm: str, message: Buffer) -> bytes:
-    """Return the MAC of a customer's message by an algorithm of the service model, such as HMAC_SHA_384."""
+    """Return the MAC of a customer's message with an AWS KMS algorithm, such as HMAC_SHA_384."""
     keyed = HMAC(key, hash_of(algorithm))
     keyed.update(message)
     return keyed.finalize()

@@ -1,7 +1,7 @@
 """Encrypts data to an RSA key: CMS EnvelopedData (RFC 5652, section 6) with AES-256-CBC (RFC 3565).
 
-The content-encryption key is encrypted with RSAES-OAEP and SHA-256 (RFC 4056). AWS KMS answers attested recipients in
-this form. The content is encrypted but not authenticated.
+The content-encryption key is encrypted with RSAES-OAEP and SHA-256 (RFC 4056). AWS KMS uses this format for
+attested recipients. The content is encrypted but not authenticated.
 
 The outer structures have indefinite lengths (X.690, section 8.1.3.6) like those of AWS KMS, because AWS's Nitro
 Enclaves SDK parses no others. The inner ones are DER.

@@ -9,7 +9,6 @@ from keystead.errors import ForgedFrame
 from keystead.primitives.secret import Buffer
 
 OVERHEAD: Final = 16
-"""Size of the tag."""
 _FIXED_FIELD: Final = bytes(4)
 
 
@@ -19,7 +18,7 @@ class FrameCipher:
     __slots__ = ("_cipher",)
 
     def __init__(self, key: Buffer) -> None:
-        """Take a key of 32 bytes. The caller may wipe it afterwards."""
+        """Use a 32-byte key. The caller may wipe it afterwards."""
         self._cipher = AESGCM(key)
 
     def __repr__(self) -> str:

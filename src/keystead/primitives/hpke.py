@@ -15,11 +15,11 @@ from keystead.errors import FormatError, SealError
 from keystead.primitives.secret import Buffer, Secret, Source
 
 PUBLIC_SIZE: Final = 1216
-"""ML-KEM-768 encapsulation key, then X25519 public key."""
+"""Size of a public key: the ML-KEM-768 encapsulation key, then the X25519 public key."""
 SECRET_SIZE: Final = 96
-"""ML-KEM-768 seed (d, then z), then X25519 private key."""
+"""Size of a private key: the ML-KEM-768 seed (d, then z), then the X25519 private key."""
 OVERHEAD: Final = 1088 + 32 + 16
-"""Size of encapsulation and tag."""
+"""Size of the encapsulation and the tag."""
 _MLKEM_SEED: Final = 64
 _MLKEM_PUBLIC: Final = 1184
 _suite: Final = Suite(KEM.MLKEM768_X25519, KDF.HKDF_SHA256, AEAD.AES_256_GCM)
@@ -46,7 +46,7 @@ class RecipientKey:
 
     @classmethod
     def generate(cls, randomness: Source) -> "RecipientKey":
-        """Return a new key after a test of it; raises SealError if the test fails."""
+        """Generate a key and run a pairwise consistency test; raises SealError if the test fails."""
         key = cls(Secret.random(SECRET_SIZE, randomness))
         with key.open(b"", seal_to(key.public, b"", bytes(2))):
             return key
@@ -63,7 +63,10 @@ class RecipientKey:
         return self._secret
 
     def open(self, info: bytes, sealed: bytes) -> Secret:
-        """Return what was sealed to this key with this ``info``; raises SealError. Needs two bytes at least."""
+        """Decrypt a message that was sealed to this key with this ``info``; raises SealError.
+
+        The plaintext must have at least two bytes, because CPython shares shorter objects and they cannot be erased.
+        """
         try:
             return Secret.from_result(_suite.decrypt(sealed, self._private, info))
         except (InvalidTag, ValueError):

@@ -1,4 +1,4 @@
-"""Opens sealed keys and customers' plaintext. Only the security module may import this file."""
+"""Opens sealed keys and customers' plaintext. Only the security module may import this file (M18)."""
 
 from cryptography.exceptions import InvalidTag
 
@@ -20,9 +20,10 @@ def open_key(key: Key, label: Label, nonce: bytes, sealed: Buffer, aad: bytes) -
 
 
 def open_into(key: MessageKey, sealed: Buffer, aad: bytes, out: memoryview, number: int = 0) -> int:
-    """Write the sealed plaintext to the start of ``out``, and return its size.
+    """Decrypt to the start of ``out``, and return the size of the plaintext.
 
-    ``out`` needs the size of ``sealed`` less OVERHEAD. Raises SealError, and then leaves zeros there.
+    ``out`` needs at least the size of ``sealed`` minus OVERHEAD_BYTES. Raises SealError; no plaintext is left in
+    ``out`` then.
     """
     ciphertext = key.verified(sealed)
     size = len(ciphertext) - TAG
@@ -30,5 +31,6 @@ def open_into(key: MessageKey, sealed: Buffer, aad: bytes, out: memoryview, numb
     try:
         return key.cipher.decrypt_into(gcm_nonce(number), ciphertext, aad, room)
     except InvalidTag:
+        # The cipher may have written unauthenticated plaintext before it checked the tag.
         wipe(room)
         raise SealError("the sealed bytes do not open") from None

@@ -1,12 +1,12 @@
 """Operators' keys and signatures in OpenSSH's formats (SSHSIG).
 
-Compatible with ``ssh-keygen``: private key files, public key lines, and signatures (PROTOCOL.sshsig). Accepts
-``ssh-ed25519`` (RFC 8709) and, for verification, ``sk-ssh-ed25519@openssh.com`` of FIDO security keys (PROTOCOL.u2f),
-which must have been touched. Each encoding is accepted in one form only.
+Private key files, public key lines and signatures (PROTOCOL.sshsig) are compatible with ``ssh-keygen``. The key types
+are ``ssh-ed25519`` (RFC 8709) and, for verification only, ``sk-ssh-ed25519@openssh.com`` of FIDO security keys
+(PROTOCOL.u2f), which must have been touched. Only canonical encodings are accepted.
 
-Signatures are parts of hashed documents, so nobody but the signer may be able to change any of their bytes.
-Verification therefore includes the hash algorithm and the reserved field, which are signed. ``ssh-keygen`` ignores the
-latter and would accept any value.
+Signatures are part of hashed documents, so nobody but the signer must be able to change any of their bytes.
+Verification therefore covers the hash algorithm and the reserved field, which are both signed. ``ssh-keygen`` ignores
+the latter and would accept any value.
 """
 
 import base64
@@ -43,7 +43,7 @@ _ARMOR_WIDTH: Final = 70
 
 
 def string(content: bytes) -> bytes:
-    """Return the ``string`` of RFC 4251, section 5."""
+    """Encode bytes as a length-prefixed ``string`` (RFC 4251, section 5)."""
     return struct.pack(">I", len(content)) + content
 
 
@@ -56,7 +56,7 @@ class Reader:
         self._position = 0
 
     def take(self, size: int) -> bytes:
-        """Return the next bytes."""
+        """Return the next ``size`` bytes."""
         taken = self._encoded[self._position : self._position + size]
         if len(taken) != size:
             raise FormatError("the SSH encoding is truncated")
@@ -79,7 +79,7 @@ class Reader:
         return self.take(len(self._encoded) - self._position)
 
     def end(self) -> None:
-        """Raise unless all bytes are read."""
+        """Raise FormatError unless all bytes have been read."""
         if self._position != len(self._encoded):
             raise FormatError("bytes follow the end of the SSH encoding")
 
@@ -97,12 +97,12 @@ class OperatorPublic(msgspec.Struct, frozen=True, kw_only=True):
 
     kind: Kind
     ed25519: bytes
-    """32 bytes."""
+    """The raw public key, 32 bytes."""
     application: str = ""
-    """Of a FIDO key, such as ``ssh:``; otherwise empty."""
+    """The application of a FIDO key, such as ``ssh:``; empty for other keys."""
 
     def wire(self) -> bytes:
-        """Return the binary encoding, which a public key line has in base64."""
+        """Return the binary encoding, which a public key line contains in base64."""
         key = string(self.kind.encode()) + string(self.ed25519)
         return key + string(self.application.encode()) if self.kind == FIDO_KEY else key
 
@@ -130,12 +130,12 @@ class OperatorPublic(msgspec.Struct, frozen=True, kw_only=True):
     @classmethod
     def from_line(cls, line: str) -> "OperatorPublic":
         """Return the public key of a ``.pub`` line; raises FormatError."""
-        fields = line.split(maxsplit=2)  # at any whitespace: text copied from a web page may have other blanks
+        fields = line.split(maxsplit=2)  # at any whitespace: text copied from a web page may have other spaces
         if len(fields) < 2:  # noqa: PLR2004  # kind and key; a comment may follow
             raise FormatError("not an OpenSSH public key line")
         public = cls.from_wire(from_base64(fields[1]))
         if public.kind != fields[0]:
-            raise FormatError("the public key line names another type than its key")
+            raise FormatError("the type in the public key line does not match its key")
         return public
 
 
@@ -157,7 +157,7 @@ class OperatorKey:
 
     @classmethod
     def generate(cls, randomness: Source, comment: str) -> "OperatorKey":
-        """Return a new key after a test of it; raises SignatureError if the test fails."""
+        """Generate a key and run a pairwise consistency test; raises SignatureError if the test fails."""
         with Secret.random(_ED25519_PUBLIC, randomness) as seed:
             key = cls(Ed25519PrivateKey.from_private_bytes(seed.view), comment)
         _verify_ed25519(key.ed25519, b"", key._key.sign(b""))
@@ -199,7 +199,7 @@ class OperatorKey:
         return sshsig(self.public, namespace, wire)
 
     def mac(self, label: Label) -> Mac:
-        """Return a MAC that only this key's holder can verify."""
+        """Derive a MAC that only the holder of this key can compute or verify."""
         with Secret.blank(_ED25519_PUBLIC) as key:
             derive(self._key.private_bytes_raw(), label, b"", key.view)
             return Mac(key.view)
@@ -213,7 +213,7 @@ class _Parsed(NamedTuple):
     """The parts of an SSHSIG signature."""
 
     signer: bytes
-    """Public key."""
+    """The signer's public key in wire format."""
     reserved: bytes
     algorithm: bytes
     """Name of the hash algorithm."""
@@ -252,20 +252,21 @@ def dearmor(text: str) -> bytes:
 
 
 def is_over_sha512(namespace: str, signature: bytes) -> bool:
-    """Whether an SSHSIG signature is as ``ssh-keygen`` makes it by default, without a reserved field.
+    """Whether an SSHSIG signature has the defaults of ``ssh-keygen``: SHA-512 and an empty reserved field.
 
-    Version 0.1.0 verifies no others. Raises FormatError if it is no such signature.
+    Version 0.1.0 can verify no others. Raises FormatError if this is not an SSHSIG signature.
     """
     parsed = _parsed(namespace, signature)
     return (parsed.reserved, parsed.algorithm) == (b"", _SHA512)
 
 
 def _parsed(namespace: str, signature: bytes) -> _Parsed:
-    """Return the parts; raises FormatError."""
+    """Split an SSHSIG signature into its fields; raises FormatError."""
     reader = Reader(signature)
     if reader.take(len(_MAGIC)) != _MAGIC or reader.take(4) != struct.pack(">I", _VERSION):
         raise FormatError("not an SSH signature of version 1")
     signer = reader.string()
+    # Stops a signature that the operator made for another purpose, such as a Git commit, from counting here.
     if reader.string() != namespace.encode():
         raise FormatError("the signature is for another namespace")
     reserved, algorithm = reader.string(), reader.string()
@@ -274,7 +275,7 @@ def _parsed(namespace: str, signature: bytes) -> _Parsed:
     inner = Reader(reader.string())
     reader.end()
     if inner.string() != OperatorPublic.from_wire(signer).kind.encode():
-        raise FormatError("the signature is of another type than its key")
+        raise FormatError("the type of the signature does not match its key")
     wire = inner.string()
     rest = inner.rest()
     if len(wire) != _ED25519_SIGNATURE or len(rest) not in {0, _FIDO_TRAILER}:
@@ -285,6 +286,7 @@ def _parsed(namespace: str, signature: bytes) -> _Parsed:
 def _as_signed_by_device(public: OperatorPublic, signed: bytes, wire: bytes) -> tuple[bytes, bytes]:
     """Return the bytes that a FIDO device signed, and its signature; raises SignatureError."""
     signature, trailer = wire[:_ED25519_SIGNATURE], wire[_ED25519_SIGNATURE:]
+    # Stops malware on the operator's computer from signing with a security key that is merely plugged in.
     if len(trailer) != _FIDO_TRAILER or not trailer[0] & _USER_PRESENT:
         raise SignatureError("the security key was not touched for this signature")
     application = hashlib.sha256(public.application.encode()).digest()
@@ -298,7 +300,7 @@ def to_be_signed(namespace: str, message: bytes, algorithm: bytes = _SHA512, res
 
 
 def sshsig(public: OperatorPublic, namespace: str, wire: bytes) -> bytes:
-    """Return the SSHSIG signature around a raw one, without armor."""
+    """Wrap a raw signature in the SSHSIG format, without armor."""
     head = _MAGIC + struct.pack(">I", _VERSION)
     return head + b"".join(map(string, (public.wire(), namespace.encode(), b"", _SHA512, wire)))
 

@@ -1,7 +1,7 @@
-"""Certificates that authenticate TLS connections by operators' keys, without certificate authorities.
+"""Certificates that authenticate TLS connections with operators' keys, without certificate authorities.
 
-OpenSSL only accepts keys in certificates that lead to an anchor. So the holder of a key signs a certificate for that
-same key, and the verifier makes an anchor for each key that it trusts (``spec/links.md``).
+OpenSSL accepts only keys in certificates that lead to a trust anchor. The holder of a key therefore signs a certificate
+for that same key, and the verifier creates an anchor for each key that it trusts (``spec/links.md``).
 """
 
 from datetime import UTC, datetime
@@ -18,11 +18,11 @@ from keystead.primitives.openssh import OperatorKey
 _HOLDER: Final = "keystead link"
 _BEGIN: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _END: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
-"""Means that the certificate does not expire (RFC 5280, section 4.1.2.5)."""
+"""This date means that the certificate does not expire (RFC 5280, section 4.1.2.5)."""
 
 
 def certified(key: OperatorKey) -> bytes:
-    """Return the private key and a certificate for it, both PEM."""
+    """Return the private key followed by a certificate for it, both in PEM."""
     public = Ed25519PublicKey.from_public_bytes(key.ed25519)
     certificate = _builder(_HOLDER, key.ed25519.hex(), public).sign(key.private, None)
     private = key.private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
@@ -30,7 +30,7 @@ def certified(key: OperatorKey) -> bytes:
 
 
 def anchor(ed25519: bytes) -> bytes:
-    """Return a trust anchor, DER, for the certificates that this key signed."""
+    """Return a trust anchor in DER for the certificates that this key has signed."""
     builder = _builder(ed25519.hex(), "anchor", Ed25519PublicKey.from_public_bytes(ed25519))
     authority = x509.BasicConstraints(ca=True, path_length=0)
     signer = Ed25519PrivateKey.generate()  # nobody verifies the signature of an anchor
@@ -38,14 +38,14 @@ def anchor(ed25519: bytes) -> bytes:
 
 
 def certified_key(certificate: bytes) -> bytes:
-    """Return the Ed25519 key in a certificate, DER; raises FormatError if it has another key."""
+    """Return the Ed25519 key of a DER certificate; raises FormatError if it has another type of key."""
     try:
         loaded = x509.load_der_x509_certificate(certificate)
         if loaded.public_key_algorithm_oid == PublicKeyAlgorithmOID.ED25519:  # others may take minutes to load
             key = loaded.public_key()
             if isinstance(key, Ed25519PublicKey):
                 return key.public_bytes_raw()
-    except Exception:  # noqa: BLE001 - hostile bytes; the library has errors of several kinds for them
+    except Exception:  # noqa: BLE001 - the library raises several kinds of exceptions for malformed input
         raise FormatError("not a certificate") from None
     raise FormatError("a certificate without an Ed25519 key")
 

@@ -1,4 +1,4 @@
-"""Self-signed certificates that others trust one by one. They cannot sign further ones, and never expire."""
+"""Self-signed certificates that peers trust individually. They cannot sign other certificates, and never expire."""
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
@@ -15,12 +15,12 @@ from keystead.primitives.certificates import general_name
 
 _BEGIN: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _END: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
-"""Means that the certificate does not expire (RFC 5280, section 4.1.2.5)."""
+"""This date means that the certificate does not expire (RFC 5280, section 4.1.2.5)."""
 _NO_AUTHORITY: Final = x509.BasicConstraints(ca=False, path_length=None)
 
 
 def generate(organization: str, user: str, hosts: Sequence[str] = ()) -> tuple[bytes, bytes]:
-    """Return a new certificate for a client, and for a server at these hosts, and its key; both PEM."""
+    """Return a new certificate and its private key, both in PEM. It serves a client, and a server at ``hosts``."""
     key, name = generate_private_key(SECP256R1()), _name(organization, user)
     builder = x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number(), _BEGIN, _END)
     builder = builder.add_extension(_NO_AUTHORITY, critical=True)
@@ -31,7 +31,10 @@ def generate(organization: str, user: str, hosts: Sequence[str] = ()) -> tuple[b
 
 
 def require_subject(pem: bytes, organization: str, user: str) -> None:
-    """Raise FormatError unless the text is exactly one certificate for this subject, which is no authority."""
+    """Raise FormatError unless ``pem`` is exactly one certificate for this subject that is not a CA.
+
+    This stops a host from adding a second certificate or a CA, with which it could log in under another name.
+    """
     try:
         certificate = x509.load_pem_x509_certificate(pem)
         is_right = (
@@ -39,7 +42,7 @@ def require_subject(pem: bytes, organization: str, user: str) -> None:
             and certificate.subject == certificate.issuer == _name(organization, user)
             and certificate.extensions.get_extension_for_class(x509.BasicConstraints).value == _NO_AUTHORITY
         )
-    except Exception:  # noqa: BLE001 - hostile bytes; the library has errors of several kinds for them
+    except Exception:  # noqa: BLE001 - the library raises several kinds of exceptions for malformed input
         raise FormatError("not a certificate") from None
     if not is_right:
         raise FormatError(f"not a certificate for {user} alone")

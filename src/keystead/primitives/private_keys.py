@@ -1,7 +1,10 @@
 """Customers' private keys: generate, import, use. Only the security module may import this file.
 
-Material has one form per spec (``spec/key-token.md``, section 3): the scalar of an elliptic-curve key; the seed of an
-Ed25519, ML-DSA or ML-KEM key; PKCS #8 of an RSA key.
+Key material has one format per spec (``spec/key-token.md``, section 3): the scalar of an elliptic-curve key; the seed
+of an Ed25519, ML-DSA or ML-KEM key; or PKCS #8 for an RSA key.
+
+Private values never become Python integers, which cannot be wiped. That is why this file builds and reads a little DER
+by itself.
 """
 
 from collections.abc import Mapping
@@ -37,10 +40,11 @@ _SEEDED: Final[Mapping[str, tuple[int, Any]]] = MappingProxyType(
         "ML_KEM_1024": (64, mlkem.MLKEM1024PrivateKey.from_seed_bytes),
     }
 )
+"""The seed size and the loader of each spec whose material is a seed."""
 
 
 class _Curve:
-    """A curve of prime order, and the DER of its private keys."""
+    """A curve of prime order, and the DER encoding of its private keys."""
 
     def __init__(self, name: str, identifier: str, order: str) -> None:
         self.name = name
@@ -116,7 +120,8 @@ def imported(spec: str, encoded: Buffer) -> bytearray:
 
     Raises FormatError unless the key is of this spec and matches the public key that may come with it.
     """
-    # The library would also accept older forms of RSA and elliptic-curve keys, and takes seconds for a DSA key.
+    # Check the algorithm first. The library would also accept legacy formats of RSA and elliptic-curve keys, and a DSA
+    # key would block the module for seconds.
     if not has_algorithm(encoded, PRIVATE, _named(spec)):
         raise FormatError("not a private key of this spec as PKCS #8")
     try:
@@ -127,9 +132,9 @@ def imported(spec: str, encoded: Buffer) -> bytearray:
 
 
 def check(spec: str, material: Buffer) -> None:
-    """Raise FormatError unless this is valid material of this spec.
+    """Raise FormatError unless this is valid material for this spec.
 
-    Material from elsewhere must pass this check first: the library's behaviour is undefined for RSA keys with
+    Material from outside must pass this check first, because the library's behavior is undefined for RSA keys with
     inconsistent numbers.
     """
     if spec in RSA_BITS:
@@ -152,7 +157,7 @@ def written(spec: str, material: Buffer) -> bytearray:
 
 
 class PrivateKey:
-    """A private key, loaded for use. The library clears its memory with the last reference."""
+    """A private key that is loaded for use. The library clears its memory when the last reference goes away."""
 
     __slots__ = ("_key",)
 
@@ -164,7 +169,7 @@ class PrivateKey:
             raise FormatError("not a private key of this spec") from None
 
     def sign(self, algorithm: str, message_type: str, message: Buffer) -> bytes:
-        """Return a signature. ``message_type`` is RAW, DIGEST or EXTERNAL_MU, and fits the algorithm."""
+        """Return a signature. ``message_type`` is RAW, DIGEST or EXTERNAL_MU, and must suit the algorithm."""
         make = self._key.sign_mu if message_type == "EXTERNAL_MU" else self._key.sign
         signature: bytes = make(message, *signing(algorithm, digested=message_type == "DIGEST"))
         return signature
@@ -199,10 +204,10 @@ class PrivateKey:
 
 
 def _read(spec: str, encoded: Buffer) -> object:
-    """Load a private key, with all checks if it is of this spec.
+    """Load a private key, and validate it fully if it matches this spec.
 
-    Checking an RSA key takes up to a second at supported sizes and a minute at others. The size of its modulus and of
-    its primes (FIPS 186-5, section A.1.1) is therefore checked first.
+    Validating an RSA key takes up to a second at supported sizes, and a minute at others. To stop a denial of service,
+    the sizes of its modulus and primes (FIPS 186-5, section A.1.1) are checked first.
     """
     key = load_der_private_key(encoded, None, unsafe_skip_rsa_key_validation=True)
     if isinstance(key, rsa.RSAPrivateKey) and key.key_size == RSA_BITS.get(spec):

@@ -1,6 +1,6 @@
-"""Hardens a process against readers of its memory: core dumps, debuggers, swap, and system calls of an intruder.
+"""Protects a process's memory from core dumps, debuggers and swap, and limits what an intruder can do in it.
 
-Against the host's superuser only ``memfd_secret`` helps. The threat model says what remains (``docs/threat-model.md``).
+Only ``memfd_secret`` helps against root on the host. ``docs/threat-model.md`` lists the remaining risks (L1, L2).
 """
 
 import ctypes
@@ -28,7 +28,7 @@ _STATUS: Final = Path("/proc/self/status")
 
 
 class Hardening(msgspec.Struct, frozen=True, kw_only=True):
-    """Which protections are in force."""
+    """Which protections are active. The field names appear in the log."""
 
     no_core: bool
     """The kernel writes no core dumps."""
@@ -39,7 +39,7 @@ class Hardening(msgspec.Struct, frozen=True, kw_only=True):
     no_new_privileges: bool
     """Programs that it starts cannot gain privileges."""
     locked: bool
-    """None of its memory is swapped."""
+    """None of the process's memory can be swapped out."""
     secret_memory: bool
     """Secrets are in memory that is not mapped in the kernel."""
     confined: bool
@@ -53,9 +53,9 @@ class Hardening(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def hide_memory() -> None:
-    """Let no other process of this user read the memory of this one, nor the kernel write it to a core file.
+    """Disable core dumps, and stop other processes of this user from reading this process's memory.
 
-    Processes that it forks later inherit this.
+    Processes that are forked later inherit both settings.
     """
     with suppress(OSError, ValueError):  # some container runtimes forbid it
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
@@ -63,15 +63,16 @@ def hide_memory() -> None:
 
 
 def harden_process(*, strict: bool, confined: bool = False) -> Hardening:
-    """Enable all protections that the host allows, and return which are in force.
+    """Enable all protections that the host allows, and report which are active.
 
-    ``confined`` also installs the filter of system calls, for security modules; afterwards the process cannot start a
-    program or load a library. With ``strict``, raises OperatorError if anything is missing.
+    ``confined`` also installs the seccomp filter, for security modules; afterwards the process cannot start a program
+    or load a library. With ``strict``, this raises OperatorError if any protection is missing.
     """
     libc = ctypes.CDLL(None, use_errno=True)
     hide_memory()
     no_new_privileges = libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0
     status = _status()
+    # Allocate once, to find out whether the kernel provides ``memfd_secret`` memory.
     Secret.blank(1).wipe()
     achieved = Hardening(
         no_core=resource.getrlimit(resource.RLIMIT_CORE) == (0, 0),

@@ -1,7 +1,7 @@
-"""Customers' public keys, as SubjectPublicKeyInfo (RFC 5280, section 4.1.2.7): verify, encrypt, encapsulate.
+"""Operations with customers' public keys (SubjectPublicKeyInfo, RFC 5280): verify, encrypt, encapsulate.
 
-The algorithm in untrusted DER is checked before the library parses it. With some types of keys the library takes
-minutes: it searches for primes in an X9.42 Diffie-Hellman key.
+The algorithm of an untrusted key is checked before the library parses the key. This stops a denial of service: the
+library takes minutes to load some types, such as X9.42 Diffie-Hellman keys, in which it searches for primes.
 """
 
 import re
@@ -16,19 +16,19 @@ from keystead.primitives.secret import Buffer, move_to_buffer, wipe
 
 _LENGTH: Final = rb"(?:[\x00-\x7f]|\x81.|\x82..)"
 PUBLIC: Final = re.compile(rb"\x30%b\x30%b" % (_LENGTH, _LENGTH), re.DOTALL)
-"""DER before the algorithm in SubjectPublicKeyInfo."""
+"""Matches the DER that precedes the algorithm in SubjectPublicKeyInfo (RFC 5280, section 4.1.2.7)."""
 PRIVATE: Final = re.compile(rb"\x30%b\x02\x01.\x30%b" % (_LENGTH, _LENGTH), re.DOTALL)
-"""DER before the algorithm in PrivateKeyInfo, or PKCS #8 (RFC 5958, section 2)."""
+"""Matches the DER that precedes the algorithm in PKCS #8 PrivateKeyInfo (RFC 5958, section 2)."""
 
 EC_PUBLIC_KEY: Final = bytes.fromhex("06072a8648ce3d0201")
-"""Object identifiers as they are encoded there."""
+"""Like the other object identifiers here, this one is DER-encoded."""
 PKCS1: Final = bytes.fromhex("06092a864886f70d0101")
 """Common prefix of the identifiers of RSA algorithms (RFC 8017, appendix C)."""
 ED25519: Final = bytes.fromhex("06032b6570")
 
 
 def has_algorithm(encoded: Buffer, form: re.Pattern[bytes], algorithm: bytes) -> bool:
-    """Whether untrusted DER starts like a key of this form and algorithm."""
+    """Whether untrusted DER starts with this prefix, followed by this algorithm identifier."""
     begun = form.match(encoded)
     return begun is not None and bytes(encoded[begun.end() : begun.end() + len(algorithm)]) == algorithm
 
@@ -36,7 +36,7 @@ def has_algorithm(encoded: Buffer, form: re.Pattern[bytes], algorithm: bytes) ->
 def verify(public: bytes, algorithm: str, message_type: str, message: Buffer, signature: bytes) -> None:
     """Raise SignatureError unless the signature over this message verifies.
 
-    ``message_type`` is RAW, DIGEST or EXTERNAL_MU, and fits the algorithm.
+    ``message_type`` is RAW, DIGEST or EXTERNAL_MU, and must suit the algorithm.
     """
     key = _loaded(public)
     check = key.verify_mu if message_type == "EXTERNAL_MU" else key.verify
@@ -74,5 +74,5 @@ def load_untrusted(public: bytes, algorithm: bytes) -> object:
         raise FormatError("not a public key") from None
 
 
-def _loaded(public: bytes) -> Any:  # noqa: ANN401, one of the library's classes, which the algorithm fits
+def _loaded(public: bytes) -> Any:  # noqa: ANN401, the library's class depends on the algorithm
     return load_der_public_key(public)

@@ -1,9 +1,16 @@
 """Authenticated encryption with a key per message and key commitment (``spec/sealing.md``).
 
-Key, label and a random 128-bit nonce derive 64 bytes (SP 800-108r1, HMAC-SHA-512): an AES-256-GCM key (SP 800-38D) and
-a commitment. The GCM nonce is the number of the message in its series, zero if it is alone. So none repeats under a
-key, and the limit of 2^32 random nonces (section 8.3) does not apply. The commitment is verified before decryption: no
-sealed message opens under two keys.
+::
+
+    message key || commitment = KDF(key, label, nonce)      SP 800-108r1 with HMAC-SHA-512, 32 + 32 bytes
+    sealed = AES-256-GCM(message key, plaintext, aad) || commitment
+
+The nonce has 128 random bits, so each message, or series of messages, has its own AES key. The GCM nonce is the
+message's number in its series, or zero for a single message. It never repeats under a key, so the limit of 2^32 random
+nonces (SP 800-38D, section 8.3) does not apply.
+
+AES-GCM alone allows a crafted ciphertext to decrypt under two different keys. The commitment prevents this, and is
+verified before decryption.
 """
 
 import hmac
@@ -21,17 +28,17 @@ from keystead.primitives.labels import Label
 from keystead.primitives.secret import Buffer, Secret, erase
 
 SALT: Final = 16
-"""Size of a salt. Each passphrase has a random one."""
+"""Each passphrase has a random salt of this size."""
 _KEY: Final = 32
 _PASSES: Final = 3
 _LANES: Final = 4
 _KIBIBYTES: Final = 64 * 1024
 LONGEST: Final = 64
-"""Most bytes that ``derive`` writes: one output of HMAC."""
+"""The most that ``derive`` can write: one output block of HMAC-SHA-512."""
 PreparedKey: TypeAlias = HMAC
-"""A key that HMAC is initialized with, for many derivations.
+"""An HMAC state that is initialized with a key, for many derivations.
 
-As secret as the key itself. The library clears it when the last reference is gone, so do not store it.
+It is as secret as the key itself. The library clears it when the last reference is gone, so do not store it.
 """
 
 
@@ -39,22 +46,21 @@ class RemoteKey(Protocol):
     """A key that is not in this process, such as one in a hardware security module."""
 
     def authenticate(self, message: bytes) -> bytes:
-        """Return the HMAC-SHA-512 of the message. The caller has the only reference."""
+        """Return the HMAC-SHA-512 of the message. The caller gets the only reference, and may erase the result."""
 
     def wipe(self) -> None:
-        """Give up what this process has of the key."""
+        """Release this process's handle to the key."""
 
 
 Key: TypeAlias = Buffer | PreparedKey | RemoteKey
 HeldKey: TypeAlias = Secret | RemoteKey
-"""A key that is kept for long, here or elsewhere."""
+"""A long-lived key, in this process's secret memory or in a device."""
 _hash: Final = SHA512()
 NONCE: Final = 16
-"""Size of a nonce. Random for each message."""
+"""Each message has a random nonce of this size."""
 TAG: Final = 16
 COMMITMENT: Final = 32
 OVERHEAD: Final = TAG + COMMITMENT
-"""Size of tag and commitment."""
 _lengths: Final = tuple((8 * size).to_bytes(2, "big") for size in range(LONGEST + 1))
 
 
@@ -67,7 +73,7 @@ def stretch_passphrase(passphrase: Buffer, salt: bytes) -> Secret:
 
 
 def usable(key: HeldKey) -> Buffer | RemoteKey:
-    """Return a key in the form that it is used in."""
+    """Return a long-term key in the type that ``derive`` and ``seal`` accept."""
     return key.view if isinstance(key, Secret) else key
 
 
@@ -92,7 +98,7 @@ def prepare_key(key: Buffer) -> PreparedKey:
 
 
 def derive_block(key: Key, label: Label, context: bytes) -> bytes:
-    """Return the LONGEST bytes that ``derive`` would write. The caller must ``erase`` them."""
+    """Return the 64 bytes that ``derive`` would write. The caller must ``erase`` them."""
     message = b"%b\x00%b%b\x01" % (label, context, _lengths[LONGEST])
     if isinstance(key, HMAC):
         keyed = key.copy()
@@ -105,12 +111,12 @@ def derive_block(key: Key, label: Label, context: bytes) -> bytes:
 
 
 class MessageKey:
-    """The key of one message, or of a series of messages that have a number each."""
+    """The key of one message, or of a series of numbered messages."""
 
     __slots__ = ("_commitment", "cipher")
 
     def __init__(self, key: Key, label: Label, nonce: bytes) -> None:
-        """``nonce`` is 16 random bytes. To seal, they must never have been used with this key and label."""
+        """Derive the key. ``nonce`` is 16 random bytes; for sealing, it must be new for this key and label."""
         derived = derive_block(key, label, nonce)
         try:
             self.cipher = AESGCM(memoryview(derived)[:_KEY])
@@ -130,7 +136,8 @@ class MessageKey:
             raise SealError("the sealed bytes do not open") from None
 
     def verified(self, sealed: Buffer) -> memoryview:
-        """Return ciphertext and tag after verifying the commitment; raises SealError."""
+        """Verify the commitment, and return the ciphertext with its tag; raises SealError."""
+        # Stops ciphertexts that are crafted to decrypt under several keys, as in partitioning oracle attacks (M10).
         if not hmac.compare_digest(self._commitment, sealed[-COMMITMENT:]):
             raise SealError("the sealed bytes were not made with this key for this purpose")
         return memoryview(sealed)[:-COMMITMENT]
@@ -153,12 +160,12 @@ def unseal(key: Key, label: Label, nonce: bytes, sealed: Buffer, aad: bytes) -> 
 
 
 def gcm_nonce(number: int) -> bytes:
-    """Return the nonce of a message of a series."""
+    """Return the GCM nonce of the message with this number in its series."""
     return number.to_bytes(12, "big")
 
 
 def message_key(key: Key, label: Label, nonce: bytes) -> MessageKey:
-    """Return the key that messages with this nonce were sealed with; raises SealError if it has a wrong size."""
+    """Derive the key of the messages with this nonce; raises SealError if the nonce has the wrong size."""
     if len(nonce) != NONCE:
         raise SealError("a nonce of the wrong size")
     return MessageKey(key, label, nonce)

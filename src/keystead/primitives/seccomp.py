@@ -1,7 +1,8 @@
-"""Restricts a security module to the system calls that it needs after its start (seccomp(2)).
+"""Restricts a security module to the system calls that it needs after startup (seccomp(2)).
 
-The filter is a program of classic BPF. It compares the number of a system call, and some numeric arguments. It cannot
-check data behind pointers, which could change after the check.
+The filter limits what an attacker can do after taking over the process (M26). It is a classic BPF program that checks
+the architecture, then the number of the system call, and for some calls a numeric argument. It cannot check data behind
+pointers, which could change after the check. A forbidden call fails with an error; it does not kill the process.
 """
 
 import ctypes
@@ -91,10 +92,12 @@ CALLS: Final = MappingProxyType(
         "getrandom": (318, 278),
     }
 )
-"""Number of each system call on x86_64 and on aarch64. Where aarch64 has only a newer variant, that one (``fchmodat``).
+"""The number of each system call on x86_64 and on aarch64.
+
+Where aarch64 has only a newer variant, such as ``fchmodat``, the second number is that of the variant.
 """
 _MACHINES: Final = MappingProxyType({"x86_64": 0xC000003E, "aarch64": 0xC00000B7})
-"""The kernel's identifier of each architecture, in the order of the numbers."""
+"""The kernel's identifier of each architecture, in the order of the numbers above."""
 _YOUNG: Final = 424
 """First number of the system calls added since Linux 5.0, which is the same on every architecture."""
 _PR_SET_SECCOMP: Final = 22
@@ -103,18 +106,18 @@ _CLONE_THREAD: Final = 0x00010000
 _FIONBIO: Final = 0x5421
 
 _PROGRAM: Final = Struct("@HP")
-"""Number of instructions, and their address."""
+"""``struct sock_fprog``: the number of instructions, and their address."""
 _INSTRUCTION: Final = Struct("=HBBI")
-"""Operation, number of instructions to skip if a comparison holds and if not, and a value."""
-_LOAD, _AND, _EQUAL, _AT_LEAST, _ANSWER = 0x20, 0x54, 0x15, 0x35, 0x06
-_NUMBER, _MACHINE, _ARGUMENTS = 0, 4, 16
-"""Offsets in the data that the filter inspects."""
-_ALLOWED, _REFUSED = 0x7FFF0000, 0x00050000
-"""The answers; the number of an error belongs to the second."""
+"""``struct sock_filter``: the opcode, the jump offsets if a comparison is true and false, and an operand."""
+_BPF_LOAD, _BPF_AND, _BPF_JEQ, _BPF_JGE, _BPF_RET = 0x20, 0x54, 0x15, 0x35, 0x06
+_NUMBER_OFFSET, _ARCH_OFFSET, _ARGUMENTS_OFFSET = 0, 4, 16
+"""Offsets in ``struct seccomp_data``, which the filter inspects."""
+_RET_ALLOW, _RET_ERRNO = 0x7FFF0000, 0x00050000
+"""The filter's return values. The second is combined with an errno."""
 
 
 class _Only(NamedTuple):
-    """An argument's allowed values, after the mask."""
+    """The allowed values of one argument, after applying the mask."""
 
     argument: int
     values: tuple[int, ...]
@@ -122,10 +125,10 @@ class _Only(NamedTuple):
 
 
 def install_filter() -> bool:
-    """Install the filter for this thread and all that it starts; return whether it is in force.
+    """Install the filter for this thread and all threads that it starts; return whether it is active.
 
-    The process must have given up new privileges. On other architectures, in 32-bit programs and with C libraries other
-    than GNU's, nothing is installed: they need other system calls.
+    The process must have set ``no_new_privs``. Nothing is installed on other architectures, in 32-bit programs, or with
+    a C library other than glibc, because those need other system calls.
     """
     machine = platform.machine()
     if machine not in _MACHINES or sys.maxsize < 2**32 or platform.libc_ver()[0] != "glibc":
@@ -140,18 +143,21 @@ def install_filter() -> bool:
 def _filter(machine: str) -> bytes:
     """Return the BPF program for this process."""
     column, limits = list(_MACHINES).index(machine), _limits()
-    judge = [_do(_LOAD, _NUMBER)]
+    judge = [_do(_BPF_LOAD, _NUMBER_OFFSET)]
     for call, numbers in CALLS.items():
         judge += _if_equal(numbers[column], _checks(limits.get(call)))
     # ENOSYS makes the C library fall back to an older call, such as clone for clone3, whose flags no filter can see.
-    judge += [_do(_AT_LEAST, _YOUNG, otherwise=1), _do(_ANSWER, _REFUSED | ENOSYS)]
-    return b"".join([_do(_LOAD, _MACHINE), *_if_equal(_MACHINES[machine], judge), _do(_ANSWER, _REFUSED | EPERM)])
+    judge += [_do(_BPF_JGE, _YOUNG, otherwise=1), _do(_BPF_RET, _RET_ERRNO | ENOSYS)]
+    # Check the architecture first: under another ABI, the same numbers would mean other system calls.
+    return b"".join(
+        [_do(_BPF_LOAD, _ARCH_OFFSET), *_if_equal(_MACHINES[machine], judge), _do(_BPF_RET, _RET_ERRNO | EPERM)]
+    )
 
 
 def _limits() -> Mapping[str, _Only]:
-    """Return the allowed arguments of some system calls.
+    """Return the argument restrictions of some system calls.
 
-    They allow threads but not processes, Unix sockets, signals to itself, and no new executable memory.
+    They allow threads but no processes, only Unix sockets, signals only to this process, and no new executable memory.
     """
     return {
         "clone": _Only(0, (_CLONE_THREAD,), _CLONE_THREAD),
@@ -167,18 +173,18 @@ def _limits() -> Mapping[str, _Only]:
 
 def _checks(limit: _Only | None) -> list[bytes]:
     if limit is None:
-        return [_do(_ANSWER, _ALLOWED)]
-    judge = [_do(_LOAD, _ARGUMENTS + 8 * limit.argument), _do(_AND, limit.mask)]
+        return [_do(_BPF_RET, _RET_ALLOW)]
+    judge = [_do(_BPF_LOAD, _ARGUMENTS_OFFSET + 8 * limit.argument), _do(_BPF_AND, limit.mask)]
     for value in limit.values:
-        judge += _if_equal(value, [_do(_ANSWER, _ALLOWED)])
-    return [*judge, _do(_ANSWER, _REFUSED | EPERM)]
+        judge += _if_equal(value, [_do(_BPF_RET, _RET_ALLOW)])
+    return [*judge, _do(_BPF_RET, _RET_ERRNO | EPERM)]
 
 
 def _if_equal(value: int, then: list[bytes]) -> list[bytes]:
     """Return instructions that are skipped unless the loaded value equals ``value``."""
-    return [_do(_EQUAL, value, otherwise=len(then)), *then]
+    return [_do(_BPF_JEQ, value, otherwise=len(then)), *then]
 
 
 def _do(what: int, value: int, *, otherwise: int = 0) -> bytes:
-    """Return one instruction. ``otherwise`` is the number to skip if a comparison does not hold."""
+    """Encode one instruction. ``otherwise`` is the number of instructions to skip if a comparison is false."""
     return _INSTRUCTION.pack(what, 0, otherwise, value)

@@ -1,7 +1,16 @@
 """Memory for secrets: kept out of swap and core dumps where the host allows it, and wiped after use.
 
-Uses ``memfd_secret`` memory, which not even the kernel maps, or else locked memory. Library calls may leave copies of
-secrets that this file cannot reach.
+Python's ``bytes`` cannot be overwritten, and its allocator leaves copies behind. A ``Secret`` therefore lives in an
+arena that this file maps itself: ``memfd_secret`` memory, which not even the kernel maps, or else locked memory. The
+arena hands out blocks whose sizes are powers of two, and reuses them after they are wiped. For the ``bytes`` that a
+library returns, ``erase`` overwrites the object in place. Library calls may leave other copies that this file cannot
+reach (L2).
+
+Example::
+
+    with Secret.random(32, randomness) as key:
+        cipher = AESGCM(key.view)
+    # key.view is wiped here
 """
 
 import ctypes
@@ -21,7 +30,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 Buffer: TypeAlias = bytes | bytearray | memoryview
 _BYTES_HEADER: Final = bytes.__basicsize__ - 1
 _clear: Final = ctypes.PYFUNCTYPE(None, ctypes.c_void_p, ctypes.c_size_t)(("explicit_bzero", ctypes.PyDLL(None)))
-"""explicit_bzero(3), called without releasing the interpreter's lock, which would take longer."""
+"""explicit_bzero(3), called without releasing the GIL, which would take longer."""
 
 
 def _secret_mapping(size: int) -> mmap.mmap | None:
@@ -43,10 +52,10 @@ def _secret_mapping(size: int) -> mmap.mmap | None:
 
 
 def _has_all_pages(mapping: mmap.mmap) -> bool:
-    """Whether the kernel provides every page. Leaves other bytes than zeros in them.
+    """Whether the kernel can provide every page of the mapping. The check leaves nonzero bytes in the pages.
 
-    Newer kernels count a page when it is first written, against one limit for all processes of a user. Beyond that,
-    a write of our own would end this process with SIGBUS, while a system call that writes only fails.
+    Newer kernels count a page when it is first written, against one limit for all processes of a user. Beyond that
+    limit, a direct write would kill this process with SIGBUS, whereas a system call that writes to the page only fails.
     """
     address = ctypes.addressof(ctypes.c_char.from_buffer(mapping))
     pages = range(address, address + len(mapping), mmap.PAGESIZE)
@@ -61,22 +70,25 @@ def _locked_mapping(size: int) -> tuple[mmap.mmap, bool]:
 
 
 class Arena:
-    """Allocates pieces of that memory. One per process, not thread-safe."""
+    """Allocates blocks of protected memory. There is one arena per process, and it is not thread-safe."""
 
     def __init__(self) -> None:
-        """Map memory at the first ``take``."""
+        """Start empty. Memory is mapped at the first allocation."""
         self._free: dict[int, list[memoryview]] = {}
         self._next_size: dict[int, int] = {}
-        """Of the next mapping for pieces of each size. Pages are scarce, and so are the descriptors of mappings."""
+        """The size of the next mapping, by block size.
+
+        It starts small and doubles: pages and descriptors are scarce.
+        """
         self.secret = True
         """Whether all memory so far is ``memfd_secret`` memory."""
         self.locked = True
         """Whether all memory so far is at least locked."""
         self.size = 0
-        """Bytes of memory so far, which is never returned to the kernel."""
+        """The amount of memory mapped so far. It is never returned to the kernel."""
 
     def take(self, size: int) -> memoryview:
-        """Return at least ``size`` zero bytes."""
+        """Return a zeroed block of at least ``size`` bytes."""
         room = max(_SMALLEST, 1 << (size - 1).bit_length())
         pieces = self._free.get(room)
         if not pieces:
@@ -84,7 +96,7 @@ class Arena:
         return pieces.pop()
 
     def give_back(self, piece: memoryview) -> None:
-        """Reuse a piece, which the caller has wiped."""
+        """Make a block available again. The caller must have wiped it."""
         self._free[len(piece)].append(piece)
 
     def _cut(self, room: int) -> list[memoryview]:
@@ -137,9 +149,9 @@ def move_to_buffer(result: bytes) -> bytearray:
 class Secret:
     """Secret bytes of a fixed size, in the arena.
 
-    They are accessible through ``view`` alone: a secret cannot be printed, pickled, copied, compared with ``==`` or
-    hashed. It is wiped by ``wipe``, at the end of a ``with`` block, or with its last reference; ``view`` then raises
-    ValueError.
+    The bytes are accessible only through ``view``: a secret cannot be printed, pickled, copied, compared with ``==`` or
+    hashed. It is wiped by ``wipe``, at the end of a ``with`` block, or when its last reference goes away. Using
+    ``view`` then raises ValueError.
     """
 
     __slots__ = ("_arena", "_piece", "_size", "_wiped", "view")
@@ -158,7 +170,7 @@ class Secret:
 
     @classmethod
     def blank(cls, size: int) -> "Secret":
-        """Return a secret of zeros, to be written through ``view``."""
+        """Return a zero-filled secret, to be written through ``view``."""
         return cls(size)
 
     @classmethod
@@ -180,12 +192,13 @@ class Secret:
     def from_result(cls, result: bytes) -> "Secret":
         """Return a secret with the ``bytes`` that a library call returned, and erase the original.
 
-        The caller must hold the only reference, to two bytes at least: CPython shares shorter objects.
+        The caller must hold the only reference. The result must have at least two bytes, because CPython shares shorter
+        objects.
         """
         return cls.from_buffer(move_to_buffer(result))
 
     def wipe(self) -> None:
-        """Overwrite the bytes. Can be called again."""
+        """Overwrite the bytes. Calling this again has no effect."""
         if self._wiped:
             return
         self._wiped = True
@@ -217,12 +230,12 @@ class Secret:
         return f"<Secret of {self._size} bytes>"
 
     def __eq__(self, other: object) -> bool:
-        raise TypeError("compare secrets with equals")
+        raise TypeError("compare secrets with equals(), which takes constant time")
 
     __hash__ = None  # type: ignore[assignment]
 
     def __reduce_ex__(self, protocol: object) -> NoReturn:
-        raise TypeError("a secret is not copied or pickled")
+        raise TypeError("a secret cannot be copied or pickled")
 
 
 _arena = Arena()

@@ -1,8 +1,8 @@
-"""Encryption of long streams in segments, each of which can be verified alone.
+"""Encrypts long streams in segments, each of which can be verified on its own.
 
-This is the streaming encryption of Google's Tink, AES-GCM-HKDF with SHA-256 and 256-bit keys. A random salt in the
-stream's header derives a key of its own for each stream. The nonce of a segment has its number, and whether it is the
-last one, so that segments cannot be reordered, repeated or left out, and a stream cannot be cut off.
+This is the streaming encryption of Google's Tink: AES-GCM-HKDF with SHA-256 and 256-bit keys. Each stream has its own
+key, derived from a random salt in its header. A segment's nonce contains its number and a flag for the last segment, so
+segments cannot be reordered, repeated or omitted, and a stream cannot be truncated.
 """
 
 from struct import Struct
@@ -19,7 +19,7 @@ from keystead.primitives.secret import Buffer, Secret, Source
 _KEY: Final = 32
 _PREFIX: Final = 7
 HEADER: Final = 1 + _KEY + _PREFIX
-"""Size of a header: its own size, the salt, and the beginning of all nonces."""
+"""Size of a stream's header: a length byte, the salt, and the prefix of all nonces."""
 _nonce: Final = Struct(f">{_PREFIX}sI?")
 
 
@@ -46,7 +46,7 @@ class SegmentCipher:
             self._cipher = AESGCM(derived.view)
 
     def encrypt(self, number: int, plaintext: Buffer, *, last: bool) -> bytes:
-        """Return a segment's ciphertext. Each number is used once."""
+        """Return a segment's ciphertext. Each number must be used only once."""
         return self._cipher.encrypt(_nonce.pack(self._prefix, number, last), plaintext, None)
 
     def decrypt(self, number: int, ciphertext: Buffer, *, last: bool) -> bytes:

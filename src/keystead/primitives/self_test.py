@@ -1,7 +1,7 @@
-"""Known-answer tests that run when a security module starts. A failure stops it.
+"""Known-answer tests that run when a security module starts. A failure stops the module.
 
-The answers of SHA-256 and HMAC are from FIPS 180-2 (appendix B.1) and RFC 4231 (section 4.3). The others follow from
-the seeds in this file, and unit tests confirm them with independent implementations.
+The expected values for SHA-256 and HMAC are from FIPS 180-2 (appendix B.1) and RFC 4231 (section 4.3). The others are
+derived from the seeds in this file, and unit tests confirm them with independent implementations.
 """
 
 import hmac

@@ -1,8 +1,8 @@
 """Signatures of security modules: Ed25519 (RFC 8032) and ML-DSA-65 (FIPS 204) together.
 
 Documents carry both signatures and both must verify, so they stay authentic if one algorithm is broken later.
-Handshakes carry Ed25519 alone: a later break cannot change them. The signed bytes are
-``label || 0x00 || message``.
+Handshakes use only Ed25519, because a later break cannot change a finished handshake. The signed bytes are ``label ||
+0x00 || message``; the label stops a signature from being reused for another purpose.
 """
 
 from typing import Final
@@ -19,7 +19,7 @@ from keystead.primitives.sealing import derive
 from keystead.primitives.secret import Secret, Source
 
 SECRET_SIZE: Final = 64
-"""Ed25519 seed, then ML-DSA-65 seed."""
+"""Size of a private key: the Ed25519 seed, then the ML-DSA-65 seed."""
 ED25519_SIZE: Final = 64
 _ED25519_SEED: Final = 32
 _MAC_KEY: Final = 32
@@ -55,7 +55,7 @@ class IdentityKey:
 
     @classmethod
     def generate(cls, randomness: Source) -> "IdentityKey":
-        """Return a new key after a test of it; raises SignatureError if the test fails."""
+        """Generate a key and run a pairwise consistency test; raises SignatureError if the test fails."""
         key = cls(Secret.random(SECRET_SIZE, randomness))
         verify(key.public, Label.SELF_TEST, b"", key.sign(Label.SELF_TEST, b""))
         return key
@@ -81,7 +81,7 @@ class IdentityKey:
         return self._ed25519.sign(_signed(label, message))
 
     def mac(self, label: Label) -> Mac:
-        """Return a MAC that only this key's holder can verify, for a hundredth of a signature's cost."""
+        """Derive a MAC that only this key's holder can verify. A tag costs a hundredth of a signature."""
         with Secret.blank(_MAC_KEY) as key:
             derive(self._secret.view, label, b"", key.view)
             return Mac(key.view)

@@ -1,7 +1,7 @@
-"""Public keys of identity providers (RFC 7517), and the signatures of their tokens (RFC 7518, section 3).
+"""Public keys of identity providers (JWK, RFC 7517), and the signatures of their tokens (RFC 7518, section 3).
 
-A key has one algorithm, which it brings itself. So no token can choose another one, such as ``none``, or an HMAC under
-what is public.
+The key determines the algorithm, not the token. This stops algorithm confusion: a token cannot select ``none``, or an
+HMAC with the public key as its secret.
 """
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
@@ -26,19 +26,18 @@ _NAMES: Final = MappingProxyType(
         "EdDSA": "ED25519_SHA_512",
     }
 )
-"""The names of algorithms in the service model of AWS KMS, by those of RFC 7518 and RFC 8037."""
+"""The AWS KMS name of each algorithm, by its name in RFC 7518 or RFC 8037."""
 _CURVES: Final[Mapping[str, tuple[ec.EllipticCurve, str]]] = MappingProxyType(
     {"P-256": (ec.SECP256R1(), "ES256"), "P-384": (ec.SECP384R1(), "ES384"), "P-521": (ec.SECP521R1(), "ES512")}
 )
 _SIZES: Final = MappingProxyType({"ES256": 32, "ES384": 48, "ES512": 66})
-"""Bytes of each of the two numbers in a signature."""
+"""Size of each of the two integers in an ECDSA signature."""
 _RSA_BITS: Final = range(2_048, 8_193)
 _LONGEST: Final = 1_024
-"""Bytes of the largest modulus."""
 
 
 def decode_base64url(text: str) -> bytes:
-    """Return the content of base64url without padding (RFC 7515, section 2) in its one form; raises FormatError."""
+    """Decode canonical base64url without padding (RFC 7515, section 2); raises FormatError."""
     encoded = text.encode("ascii", "replace")
     try:
         content = urlsafe_b64decode(encoded + b"=" * (-len(encoded) % 4))
@@ -50,7 +49,7 @@ def decode_base64url(text: str) -> bytes:
 
 
 def is_algorithm(name: object) -> bool:
-    """Whether this is the name of an algorithm that a key can have."""
+    """Whether this is the name of a supported signature algorithm."""
     return isinstance(name, str) and name in _NAMES
 
 
@@ -91,7 +90,7 @@ def verify_web_signature(algorithm: str, public: bytes, message: bytes, signatur
 
 
 def _chosen(members: Mapping[str, object], default: str, *kinds: str) -> str:
-    """Return the algorithm that a key names, or its default one."""
+    """Return the algorithm that a key names, or the default for its type."""
     algorithm = members.get("alg", default)
     if not isinstance(algorithm, str) or not is_algorithm(algorithm) or not algorithm.startswith(kinds):
         raise FormatError("the key names an algorithm that is not for it")

@@ -1,7 +1,7 @@
-"""Unwraps imported key material, and wraps the keys of suspended ones for their owners. Security module only.
+"""Unwraps imported key material, and wraps keys for devices and for the owners of suspended keys.
 
-Import: RSAES-OAEP (RFC 8017), or CKM_RSA_AES_KEY_WRAP of PKCS #11, which wraps the material with a 256-bit AES key (RFC
-5649) and that key with RSAES-OAEP.
+Only the security module may import this file. Imports use RSAES-OAEP (RFC 8017), or CKM_RSA_AES_KEY_WRAP of PKCS #11,
+which wraps the material with a 256-bit AES key (RFC 5649) and that key with RSAES-OAEP.
 """
 
 from collections.abc import Callable
@@ -20,28 +20,29 @@ from keystead.primitives.secret import Buffer, Secret, Source, move_to_buffer, w
 
 ALGORITHM: Final = "RSAES_OAEP_SHA_256"
 OWNER_KEY_SPECS: Final = ("RSA_3072", "RSA_4096")
-"""Owners' keys have to protect the material for years."""
+"""RSA_2048 is excluded, because an owner's key has to protect the material for years."""
 _KEY: Final = 32
 _SMALL_FACTORS: Final = factorial(751)
 """A multiple of every factor that a modulus must not have (SP 800-89, section 5.3.3)."""
 _DEVICE: Final = "RSAES_OAEP_SHA_1"
-"""The only one that every device has. OAEP does not rely on collision resistance."""
+"""The only algorithm that every device supports. OAEP does not rely on collision resistance."""
 _PADDED: Final = 64
-"""Shorter keys are padded with zeros, which HMAC-SHA-512 does too: some devices accept no shorter ones."""
+"""Keys are padded with zeros to this size, as HMAC-SHA-512 does anyway. Some devices reject shorter keys."""
 _HYBRID: Final = "RSA_AES_KEY_WRAP"
 _AES_KEY: Final = 32
 
 
 def owner_key_digest(public: bytes) -> bytes:
-    """Return the SHA-256 of an owner's public key, by which owners find their private key.
+    """Validate an owner's public key and return its SHA-256, by which the owner finds the private key.
 
-    Raises FormatError unless it is an RSA key of one of ``OWNER_KEY_SPECS`` with the exponent 65,537, in the one
-    canonical form of SubjectPublicKeyInfo.
+    Raises FormatError unless it is an RSA key of one of ``OWNER_KEY_SPECS`` with the exponent 65,537, canonically
+    encoded as SubjectPublicKeyInfo.
     """
     key = load_untrusted(public, PKCS1)
     sizes = {RSA_BITS[spec] for spec in OWNER_KEY_SPECS}
     if not isinstance(key, RSAPublicKey) or key.key_size not in sizes or key.public_numbers().e != EXPONENT:
         raise FormatError("not an RSA key of 3,072 or 4,096 bits with the exponent 65,537")
+    # A modulus with a small factor is damaged or weak: the suspended key would be lost or unprotected.
     if gcd(key.public_numbers().n, _SMALL_FACTORS) != 1:
         raise FormatError("not an RSA key: its modulus has a small factor")
     if key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo) != public:
@@ -52,16 +53,16 @@ def owner_key_digest(public: bytes) -> bytes:
 def wrap_new_key(public: bytes, source: Source) -> tuple[Secret, bytes]:
     """Return a new 32-byte key, and that key wrapped for the owner.
 
-    ``owner_key_digest`` must have accepted the public key.
+    ``validate_owner_key`` must have accepted the public key.
     """
     key = Secret.random(_KEY, source)
     return key, encrypt(public, ALGORITHM, key.view)
 
 
 def wrap_for_device(modulus: bytes, key: Buffer) -> bytes:
-    """Return a key of HMAC-SHA-512, wrapped for the RSA key in a hardware security module.
+    """Wrap an HMAC-SHA-512 key for the RSA key of a hardware security module.
 
-    Raises FormatError if that has no such modulus.
+    Raises FormatError if ``modulus`` is not a valid RSA modulus.
     """
     try:
         numbers = RSAPublicNumbers(EXPONENT, int.from_bytes(modulus, "big"))
@@ -78,9 +79,9 @@ def unwrap_for_owner(
 ) -> Secret:
     """Return the key that was wrapped for an owner.
 
-    ``private`` is the owner's private key, PKCS #8 in DER, and ``owner`` the digest of the public key. ``checked``
-    raises unless the private key is valid, which takes up to a second. Raises FormatError if it is invalid or belongs
-    to another owner, SealError if it does not unwrap the key.
+    ``private`` is the owner's private key as PKCS #8 in DER, and ``owner`` is the digest of the public key.
+    ``validate`` raises unless the private key is valid, which takes up to a second. Raises FormatError if the private
+    key is invalid or belongs to another owner, and SealError if it does not unwrap the key.
     """
     spec = next((spec for spec in OWNER_KEY_SPECS if RSA_BITS[spec] == 8 * len(lock)), OWNER_KEY_SPECS[0])
     checked(spec, private)

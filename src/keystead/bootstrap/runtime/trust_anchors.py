@@ -41,7 +41,9 @@ def pinned_domain(directory: str, domain: str) -> DomainDirectory:
     except OSError as error:
         raise OperatorError(f"cannot read the domain directory {directory}: {error.strerror}", _NEXT_STEP) from None
     except Refusal as error:
-        raise OperatorError(f"{directory} does not prove the domain: {error}", _NEXT_STEP) from None
+        raise OperatorError(
+            f"{directory} does not contain a valid chain of tokens for the domain: {error}", _NEXT_STEP
+        ) from None
 
 
 class PartnerDomains:
