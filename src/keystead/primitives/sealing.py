@@ -128,6 +128,10 @@ class MessageKey:
         """Return ciphertext, tag and commitment. No number may be used twice."""
         return self.cipher.encrypt(gcm_nonce(number), plaintext, aad) + self._commitment
 
+    def seal_in_parts(self, plaintext: Buffer, aad: bytes) -> tuple[bytes, bytes]:
+        """Return the result of ``seal`` in two parts, so that a caller with a large message avoids copying it."""
+        return self.cipher.encrypt(gcm_nonce(0), plaintext, aad), self._commitment
+
     def unseal(self, sealed: Buffer, aad: bytes, number: int = 0) -> bytes:
         """Return the plaintext, which must not be a key; raises SealError."""
         try:
