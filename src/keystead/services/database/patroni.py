@@ -158,6 +158,7 @@ def _postgresql(own: Introduction, folders: Folders) -> dict[str, Any]:
             "ssl_key_file": folders.key,
             "ssl_ca_file": str(folders.own / CLIENTS),
             "wal_sender_timeout": "5s",  # how long commits wait for a synchronous standby that has vanished
+            "wal_receiver_timeout": "10s",  # how long a standby counts as streaming after its primary has gone silent
             "wal_retrieve_retry_interval": "1s",
             "client_connection_check_interval": "1s",  # or the statements of clients that timed out pile up
             "log_checkpoints": "off",
