@@ -1,1 +1,1 @@
-"""The rotation of domain keys: stages, triggers and repository ports."""
+"""Domain key rotation: its stages, its triggers, and the repository interfaces that it uses."""

@@ -1,6 +1,6 @@
-"""Finds keys that no module decrypts, because their domain key is retired or gone.
+"""Finds keys that no module can decrypt, because their domain key was retired or dropped.
 
-No rotation leaves such keys. They come from a database that was restored to a point before one.
+A rotation never leaves such keys behind. They appear when the database is restored to a point before a rotation.
 """
 
 from collections.abc import Collection, Iterator
@@ -11,7 +11,10 @@ _SHORT = 16
 
 
 def closed_keys(homes: Collection[bytes], state: DomainState) -> Iterator[tuple[str, str]]:
-    """Yield what is wrong with keys whose records are under these domain keys, each time with what to do."""
+    """Yield a problem and its remedy for each of these domain keys that is retired or dropped.
+
+    ``used_domain_keys`` are the domain keys under which key records are sealed.
+    """
     known = {entry.id for entry in state.domain_keys}
     for domain_key in sorted(homes):
         name = domain_key.hex()[:_SHORT]

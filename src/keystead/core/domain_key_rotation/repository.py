@@ -1,6 +1,7 @@
-"""Repository ports for the rotation of domain keys.
+"""Repository interfaces for domain key rotation.
 
-Reading, rewrapping and the rotation's own records are separate ports, so that each user can do only its part.
+Reading keys, writing rewrapped keys and storing the rotation's own state are separate interfaces, so that each
+component can do only its own part.
 """
 
 from collections.abc import Mapping, Sequence
@@ -22,7 +23,7 @@ class ListedKey(msgspec.Struct, frozen=True, gc=False):
 
 
 class RewrapOutcome(msgspec.Struct, frozen=True, gc=False):
-    """A listed key, and the rewrapped record that a module returned."""
+    """A key to rewrap, and the rewrapped record that a module returned for it."""
 
     listed: ListedKey
     change: KeyChange | None
@@ -30,12 +31,12 @@ class RewrapOutcome(msgspec.Struct, frozen=True, gc=False):
 
 
 class RewrapResult(msgspec.Struct, frozen=True):
-    """The result of writing a batch."""
+    """The result of writing a batch of rewrapped records."""
 
     replaced: int
-    """Keys whose record was replaced."""
+    """The number of keys whose record was replaced."""
     others_wait: bool = False
-    """Whether other writers waited for the database in the meantime."""
+    """Whether other writers had to wait for the database during this batch."""
 
 
 class RemainingKeys(msgspec.Struct, frozen=True):
@@ -43,11 +44,11 @@ class RemainingKeys(msgspec.Struct, frozen=True):
 
     live: int
     left_behind: int
-    """Keys marked for shredding, whose key tokens stay under the old domain key."""
+    """The number of keys marked for shredding, whose key tokens stay under the old domain key."""
 
 
 class DomainKeyUsage(msgspec.Struct, frozen=True):
-    """Operations and refusals of all modules under one domain key."""
+    """The number of operations and of rejected requests under one domain key, summed over all modules."""
 
     operations: int = 0
     refusals: int = 0
@@ -67,19 +68,20 @@ class RemainingKeysReader(Protocol):
 
 
 class RewrapWriter(Protocol):
-    """Writes rewrapped records."""
+    """Writes rewrapped key records to the repository."""
 
     async def rewrap(self, rotation: int, moved: Sequence[RewrapOutcome], now: int) -> RewrapResult:
-        """Store the batch in one transaction.
+        """Store a batch of rewrapped records in one transaction, skipping keys whose metadata changed meanwhile.
 
-        Skips keys whose metadata changed since they were listed. Raises ConflictError, without any change, if a key
-        token changed although the metadata did not; FencedError if the new domain key accepts no records;
-        RepositoryUnavailable.
+        Raises:
+            ConflictError: a key token changed although the metadata did not. Nothing is stored.
+            FencedError: the new domain key does not accept records.
+            RepositoryUnavailable: the database cannot be reached.
         """
 
 
 class RotationRepository(Protocol):
-    """Stores rotations, and the figures that trigger them.
+    """Stores rotations, and the usage counts that trigger them.
 
     Every change is durable before the method returns. Every method may raise RepositoryUnavailable.
     """
@@ -88,16 +90,16 @@ class RotationRepository(Protocol):
         """Return the latest rotation."""
 
     async def begin(self, rotation: Rotation) -> None:
-        """Store a new rotation; raises ConflictError if its number is taken, or another rotation is open."""
+        """Store a new rotation; raises ConflictError if its number is in use or another rotation is unfinished."""
 
     async def keep(self, rotation: Rotation) -> Rotation:
-        """Store a changed rotation and return it with its new revision.
+        """Store a changed rotation, and return it with its new revision.
 
-        Raises ConflictError if another writer was first.
+        Raises ConflictError if another writer has changed the rotation first.
         """
 
     async def count(self, module: ModuleId, incarnation: bytes, usages: Sequence[KeyUsage]) -> None:
-        """Store a module's usage figures since this start. Lower figures than the stored ones are ignored."""
+        """Store a module's usage counts for one incarnation. Counts lower than the stored ones are ignored."""
 
     async def usage(self) -> Mapping[DomainKeyId, DomainKeyUsage]:
         """Return the total usage of each domain key, over all modules and their restarts."""
@@ -106,7 +108,7 @@ class RotationRepository(Protocol):
         """Return when the key repository started to accept records under a domain key; 0 if it never did."""
 
     async def replicas_behind(self) -> Sequence[str]:
-        """Return the replicas of the database that lack changes from before this call, or are away."""
+        """Return the database replicas that lack changes made before this call, or are unreachable."""
 
     async def domain_keys_of_backups(self, after: int) -> Sequence[frozenset[DomainKeyId]]:
-        """Return the domain keys that each finished backup depends on, for backups started after a moment."""
+        """Return the domain keys that each finished backup depends on, for backups started after the time ``after``."""

@@ -15,7 +15,7 @@ NEVER: Final = 0
 
 @unique
 class RotationStage(IntEnum):
-    """How far a rotation is. Numbers are never reused."""
+    """The stage that a rotation has reached. Numbers are never reused."""
 
     PLANNED = 1
     """The new domain key is not installed yet."""
@@ -39,12 +39,12 @@ class RotationStage(IntEnum):
 
 @unique
 class RotationEvent(IntEnum):
-    """What moves a rotation to another stage. Numbers are never reused."""
+    """An event that moves a rotation to another stage. Numbers are never reused."""
 
     INSTALLED_EVERYWHERE = 1
     """All members have a newer domain key."""
     OLD_KEYS_FENCED = 2
-    """The key repository refuses new records under the old domain keys."""
+    """The key repository rejects new records under the old domain keys."""
     REWRAP_STARTED = 3
     ALL_REWRAPPED = 4
     RECORDS_FOUND = 5
@@ -76,7 +76,7 @@ TRANSITIONS: Final[Mapping[tuple[RotationStage, RotationEvent], RotationStage]] 
 """Each stage is durable before its work starts, so a restarted coordinator can continue."""
 
 ENDED: Final = frozenset({RotationStage.DROPPED, RotationStage.ABORTED, RotationStage.TAKEN_OVER})
-"""In these stages another rotation may start."""
+"""Another rotation may start once the previous one is in one of these stages."""
 
 
 @unique
@@ -84,7 +84,7 @@ class Cause(IntEnum):
     """Why a rotation started. Numbers are never reused."""
 
     ORDER = 1
-    """An operator ordered it."""
+    """An operator requested the rotation."""
     AGE = 2
     """The newest domain key reached its maximum age."""
     OPERATIONS = 3
@@ -98,7 +98,7 @@ class Rotation(msgspec.Struct, frozen=True, kw_only=True):
     """Counts up from 1."""
     cause: Cause
     begun: int
-    """Milliseconds since the epoch."""
+    """When the rotation started, in milliseconds since the epoch."""
     old: tuple[DomainKeyId, ...]
     """The domain keys that existed when the rotation started, oldest first."""
     stage: RotationStage = RotationStage.PLANNED
@@ -106,17 +106,17 @@ class Rotation(msgspec.Struct, frozen=True, kw_only=True):
     limit: int = 0
     """Maximum number of keys to rewrap per second; 0 for no limit."""
     orders: int = 0
-    """The number of orders executed so far, which prevents replays."""
+    """The number of operator commands executed so far; it prevents the replay of a signed command."""
     waived: bool = False
     """Whether an operator waived the backup that is normally required before a drop."""
     retired: int = NEVER
-    """When all old domain keys were found retired."""
+    """When the coordinator saw that all old domain keys were retired."""
     rewrapped: int = 0
     """Keys rewrapped so far."""
     last_rewrap: int = NEVER
     """When a key was last rewrapped."""
     revision: int = 0
-    """Increases with every stored change, except of ``rewrapped`` and ``last_rewrap``."""
+    """Increases with every stored change, except changes of ``rewrapped`` and ``last_rewrap``."""
 
     @property
     def open(self) -> bool:
@@ -127,12 +127,12 @@ class Rotation(msgspec.Struct, frozen=True, kw_only=True):
         """Return the rotation after an event; raises RotationDenied if the event is impossible at this stage."""
         following = TRANSITIONS.get((self.stage, event))
         if following is None:
-            raise RotationDenied(f"the rotation is {self.stage.name.lower()}: this is impossible at that stage")
+            raise RotationDenied(f"this step is not possible while the rotation is {self.stage.name.lower()}")
         return msgspec.structs.replace(self, stage=following)
 
 
 class RotationLimits(msgspec.Struct, frozen=True):
-    """When a rotation starts automatically; 0 disables a limit."""
+    """The limits at which a rotation starts automatically; 0 disables a limit."""
 
     age: int = 0
     """Maximum age of the newest domain key in milliseconds."""
@@ -149,9 +149,9 @@ class RotationLimits(msgspec.Struct, frozen=True):
 
 
 def event_from_state(rotation: Rotation, state: DomainState) -> RotationEvent | None:
-    """Return the event that follows from the installed state, or None.
+    """Return the rotation event that the installed domain state implies, or None.
 
-    Only a quorum can retire and drop domain keys, so the rotation reads these steps from the installed state.
+    Only a quorum can retire and drop domain keys, so the rotation learns of these steps from the installed state.
     """
     listed = {entry.id: entry for entry in state.domain_keys}
     remaining = [listed[key] for key in rotation.old if key in listed]
@@ -178,11 +178,11 @@ def obstacles(
     now: int,
     replicas_behind: Sequence[str] = (),
 ) -> tuple[str, ...]:
-    """Return the reasons why the old domain keys cannot be dropped yet.
+    """Return the reasons why the old domain keys cannot be dropped yet. The sentences appear in JSON output.
 
-    ``backups`` has the domain keys that each backup depends on, for backups started after the last rewrap. Such a
-    backup contains every key, but may contain records from before their rewrap; its domain keys tell. The same holds
-    for replicas of the database that are behind: one of them may take over.
+    ``backups`` holds the domain keys that each backup depends on, for backups started after the last rewrap. Such a
+    backup contains every key, but may contain records from before their rewrap; its list of domain keys shows whether
+    it does. Lagging database replicas may hold such records too, and one of them could become the primary.
     """
     due = rotation.retired + state.parameters.retirement
     conditions = {

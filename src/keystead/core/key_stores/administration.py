@@ -1,7 +1,7 @@
 """Rules for creating, updating, describing and deleting custom key stores.
 
-A cluster is identified by its trust anchor: clusters with the same one have the same keys, as after a restore from a
-backup.
+An HSM cluster is identified by its trust anchor: clusters with the same trust anchor have the same keys, for example
+after a restore from a backup.
 """
 
 from collections.abc import Mapping
@@ -21,14 +21,14 @@ TrustAnchors: TypeAlias = Mapping[str, str]
 """The trust anchor certificate of each configured cluster, by id."""
 
 MOST: Final = 10
-"""Limit of key stores per account and region."""
+"""Per account and region."""
 _VERSION: Final = "/kms/xks/v1"
 _OF_CLUSTERS: Final = {
     "cloud_hsm_cluster_id": "cluster",
     "trust_anchor_certificate": "trust_anchor",
     "key_store_password": "password",
 }
-"""Request members for this type of key store, and their fields in ``KeyStore``."""
+"""The request members for a CloudHSM key store, mapped to their fields in ``KeyStore``."""
 _OF_PROXIES: Final = {
     "xks_proxy_uri_endpoint": "endpoint",
     "xks_proxy_uri_path": "path",
@@ -43,6 +43,7 @@ _MEMBERS: Final = {CLUSTER: _OF_CLUSTERS, EXTERNAL: _OF_PROXIES}
 def find_store(stores: StoresById, account: str, store: str) -> KeyStore:
     """Return the account's key store with this id; raises CustomKeyStoreNotFoundException."""
     found = stores.get(store)
+    # Another account's key store looks like a missing one, so callers can neither use it nor probe for it.
     if found is None or found.account != account:
         raise not_found(store)
     return found
@@ -56,28 +57,35 @@ def not_found(store: str) -> ServiceError:
 def created(
     stores: StoresById, trust_anchors: TrustAnchors, new: KeyStore, request: shapes.CreateCustomKeyStoreRequest
 ) -> KeyStore:
-    """Return ``new``, which has only id and account, with the requested settings; raises ServiceError."""
+    """Validate CreateCustomKeyStore, and return ``new`` with the requested settings; raises ServiceError.
+
+    ``new`` needs to have only its id and account set.
+    """
     kind = request.custom_key_store_type or CLUSTER
     settings = _settings(request, kind)
-    if not_found := sorted(set(_MEMBERS[kind]) - set(settings)):
-        raise ServiceError("ValidationException", f"A key store of type {kind} needs {_listed(not_found)}.")
+    if missing := sorted(set(_MEMBERS[kind]) - set(settings)):
+        raise ServiceError("ValidationException", f"A custom key store of type {kind} requires {_listed(missing)}.")
     if sum(store.account == new.account for store in stores.values()) >= MOST:
-        raise ServiceError("LimitExceededException", f"An account has {MOST} custom key stores at most.")
+        raise ServiceError("LimitExceededException", f"An account can have at most {MOST} custom key stores.")
     named = _renamed(stores, structs.replace(new, type=kind), request.custom_key_store_name)
     if kind == EXTERNAL:
         return _with_proxy(stores, named, request)
     anchor = settings["trust_anchor_certificate"].split()
     if _anchor(trust_anchors, settings["cloud_hsm_cluster_id"]) != anchor:
-        raise ServiceError("IncorrectTrustAnchorException", "The cluster has another trust anchor certificate.")
+        raise ServiceError(
+            "IncorrectTrustAnchorException", "TrustAnchorCertificate does not match the certificate of the cluster."
+        )
     if any(store.trust_anchor.split() == anchor for store in stores.values()):
-        raise ServiceError("CloudHsmClusterInUseException", "The cluster is that of another custom key store.")
+        raise ServiceError(
+            "CloudHsmClusterInUseException", "The cluster is already in use by another custom key store."
+        )
     return structs.replace(named, **{_OF_CLUSTERS[name]: value for name, value in settings.items()})
 
 
 def updated(
     stores: StoresById, trust_anchors: TrustAnchors, store: KeyStore, request: shapes.UpdateCustomKeyStoreRequest
 ) -> KeyStore:
-    """Return the key store with the requested changes; raises ServiceError."""
+    """Validate UpdateCustomKeyStore, and return the changed key store; raises ServiceError."""
     settings = _settings(request, store.type)
     if store.state != "DISCONNECTED" and (store.state != "CONNECTED" or settings.keys() - _WHILE_CONNECTED):
         raise store.invalid_state()
@@ -87,7 +95,10 @@ def updated(
         return _with_proxy(stores, store, request) if settings else store
     cluster = settings.get("cloud_hsm_cluster_id", store.cluster)
     if _anchor(trust_anchors, cluster) != store.trust_anchor.split():
-        raise ServiceError("CloudHsmClusterNotRelatedException", "The cluster has another trust anchor certificate.")
+        raise ServiceError(
+            "CloudHsmClusterNotRelatedException",
+            "The cluster does not have the same trust anchor certificate as the custom key store.",
+        )
     return structs.replace(store, **{_OF_CLUSTERS[name]: value for name, value in settings.items()})
 
 
@@ -96,7 +107,9 @@ def require_deletable(store: KeyStore) -> None:
     if store.state != "DISCONNECTED":
         raise store.invalid_state()
     if any(bindings(store)):
-        raise ServiceError("CustomKeyStoreHasCMKsException", "The custom key store has KMS keys.")
+        raise ServiceError(
+            "CustomKeyStoreHasCMKsException", "The custom key store still contains KMS keys. Delete them first."
+        )
 
 
 def described(
@@ -105,7 +118,7 @@ def described(
     """Return a page of the account's key stores, or the requested one; raises ServiceError."""
     store, name = request.custom_key_store_id, request.custom_key_store_name
     if store is not None and name is not None:
-        raise ServiceError("ValidationException", "Name a custom key store by its id or by its name, not by both.")
+        raise ServiceError("ValidationException", "Specify either CustomKeyStoreId or CustomKeyStoreName, not both.")
     found = [listed for listed in stores.values() if listed.account == account]
     if store is not None:
         found = [find_store(stores, account, store)]
@@ -126,16 +139,18 @@ def _id(store: KeyStore) -> str:
 def _settings(
     request: shapes.CreateCustomKeyStoreRequest | shapes.UpdateCustomKeyStoreRequest, kind: shapes.CustomKeyStoreType
 ) -> dict[str, Any]:
-    """Return the members for this type of key store; raises ValidationException for those of another type."""
+    """Return the request's members for this type of key store; raises ValidationException for any of another type."""
     present = [name for name in request.present() if name in {**_OF_CLUSTERS, **_OF_PROXIES}]
     if strange := [name for name in present if name not in _MEMBERS[kind]]:
-        raise ServiceError("ValidationException", f"A key store of type {kind} has no {_listed(strange)}.")
+        raise ServiceError(
+            "ValidationException", f"A custom key store of type {kind} does not accept {_listed(strange)}."
+        )
     if request.xks_proxy_connectivity == "VPC_ENDPOINT_SERVICE" or any(
         getattr(request, name) for name in _OF_ENDPOINT_SERVICES
     ):
         raise ServiceError(
             "XksProxyVpcEndpointServiceNotFoundException",
-            "There are no VPC endpoint services here: reach the proxy by PUBLIC_ENDPOINT.",
+            "VPC endpoint services are not supported. Set XksProxyConnectivity to PUBLIC_ENDPOINT.",
         )
     return {name: getattr(request, name) for name in present}
 
@@ -146,15 +161,15 @@ def _listed(members: list[str]) -> str:
 
 def _renamed(stores: StoresById, store: KeyStore, name: str) -> KeyStore:
     if any(other.name == name and other.account == store.account and other.id != store.id for other in stores.values()):
-        raise ServiceError("CustomKeyStoreNameInUseException", f"There is a custom key store {name} already.")
+        raise ServiceError("CustomKeyStoreNameInUseException", f"A custom key store named {name} already exists.")
     return structs.replace(store, name=name)
 
 
 def _anchor(trust_anchors: TrustAnchors, cluster: str) -> list[str]:
-    """Return the lines of a cluster's trust anchor; raises CloudHsmClusterNotFoundException."""
+    """Return a cluster's trust anchor, split at whitespace; raises CloudHsmClusterNotFoundException."""
     anchor = trust_anchors.get(cluster)
     if anchor is None:
-        raise ServiceError("CloudHsmClusterNotFoundException", f"There is no cluster {cluster}.")
+        raise ServiceError("CloudHsmClusterNotFoundException", f"HSM cluster {cluster} does not exist.")
     return anchor.split()
 
 
@@ -165,7 +180,7 @@ def _with_proxy(
 ) -> KeyStore:
     path = request.xks_proxy_uri_path or store.path
     if not path.endswith(_VERSION):
-        raise ServiceError("XksProxyInvalidConfigurationException", f"The path of the proxy must end with {_VERSION}.")
+        raise ServiceError("XksProxyInvalidConfigurationException", f"XksProxyUriPath must end with {_VERSION}.")
     changed = structs.replace(store, endpoint=request.xks_proxy_uri_endpoint or store.endpoint, path=path)
     credential = request.xks_proxy_authentication_credential
     if credential is not None:
@@ -174,7 +189,7 @@ def _with_proxy(
         )
     place = (changed.endpoint.lower(), changed.path)
     if any((other.endpoint.lower(), other.path) == place for other in stores.values() if other.id != store.id):
-        raise ServiceError("XksProxyUriInUseException", "The URI is that of another custom key store.")
+        raise ServiceError("XksProxyUriInUseException", "The proxy URI is already in use by another custom key store.")
     return changed
 
 

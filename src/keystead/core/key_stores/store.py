@@ -1,8 +1,8 @@
-"""A custom key store: its stored form, life cycle, error codes, and the customers' keys bound to its keys.
+"""A custom key store: its stored format, life cycle and error codes, and the KMS keys bound to its keys.
 
-Bindings prevent that two KMS keys share a key, that a key store is deleted while it has keys, and that an HSM keeps
-orphaned keys. Only the key repository knows whether a KMS key exists, so the key store service keeps asking for its
-state (``spec/key-store-requests.md``, section 4).
+Bindings ensure that two KMS keys never share a key in the store, that a key store with keys is not deleted, and that an
+HSM does not keep orphaned keys. Only the key repository knows whether a KMS key exists, so the key store service polls
+for the state of each bound key (``spec/key-store-requests.md``, section 4).
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -27,77 +27,79 @@ _TIMEOUT = "DependencyTimeoutException"
 CLUSTER: Final[CustomKeyStoreType] = "AWS_CLOUDHSM"
 EXTERNAL: Final[CustomKeyStoreType] = "EXTERNAL_KEY_STORE"
 GRACE: Final = 60_000
-"""Milliseconds after which a bound key without a record counts as never created.
+"""After this time, a bound key that has no record is treated as never created.
 
-The proof of the CreateKey request lives half as long, so a record is written by then or never.
+The proof of a CreateKey request is valid for half as long, so the record is written by then or never.
 """
 
 
 class ErrorCodes(NamedTuple):
-    """How a failure is reported, by operation."""
+    """The message for a key store failure, and its error code for each kind of operation."""
 
     words: str
     connection: ConnectionErrorCodeType
-    """ConnectionErrorCode, if connecting fails."""
+    """The ConnectionErrorCode if the failure occurs while connecting."""
     placing: str = _INVALID_STATE
-    """Error of CreateKey."""
+    """The error code for CreateKey."""
     managing: str = _INVALID_RESPONSE
-    """Error of CreateCustomKeyStore and UpdateCustomKeyStore, which contact only external key stores."""
+    """The error code for CreateCustomKeyStore and UpdateCustomKeyStore, which contact only external key stores."""
     using: str = "KMSInvalidStateException"
-    """Error of cryptographic operations."""
+    """The error code for cryptographic operations."""
 
 
 class Failure(Enum):
     """Failures of HSMs and external key store proxies."""
 
-    UNREADABLE = ErrorCodes("The answer of the external key store proxy cannot be read.", "XKS_PROXY_INVALID_RESPONSE")
+    UNREADABLE = ErrorCodes("The external key store proxy returned an invalid response.", "XKS_PROXY_INVALID_RESPONSE")
     UNSUPPORTED = ErrorCodes(
         "The external key store proxy does not support the operation.", "XKS_PROXY_INVALID_RESPONSE"
     )
     BROKEN = ErrorCodes("The external key store proxy cannot use its external key manager.", "XKS_PROXY_NOT_REACHABLE")
-    WRONG_CIPHERTEXT = ErrorCodes(
-        "The external key store proxy does not accept the ciphertext.", "XKS_PROXY_INVALID_RESPONSE"
-    )
+    WRONG_CIPHERTEXT = ErrorCodes("The external key store proxy rejected the ciphertext.", "XKS_PROXY_INVALID_RESPONSE")
     KEY_DISABLED = ErrorCodes("The external key is not enabled.", "XKS_PROXY_INVALID_RESPONSE", _INVALID_KEY)
     KEY_UNSUITED = ErrorCodes(
-        "The external key is no AES-256 key that encrypts and decrypts.", "XKS_PROXY_INVALID_RESPONSE", _INVALID_KEY
+        "The external key must be an AES-256 key that can encrypt and decrypt.",
+        "XKS_PROXY_INVALID_RESPONSE",
+        _INVALID_KEY,
     )
     NO_SUCH_KEY = ErrorCodes(
-        "The external key store proxy does not find the external key.",
+        "The external key store proxy cannot find the external key.",
         "XKS_PROXY_INVALID_RESPONSE",
         "XksKeyNotFoundException",
     )
     NOT_AUTHENTIC = ErrorCodes(
-        "The external key store proxy does not accept the credential.",
+        "The external key store proxy rejected the authentication credential.",
         "INVALID_CREDENTIALS",
         managing="XksProxyIncorrectAuthenticationCredentialException",
     )
     DENIED = ErrorCodes(
-        "The external key store proxy denies access.", "XKS_PROXY_ACCESS_DENIED", managing=_INVALID_CONFIGURATION
+        "The external key store proxy denied access.", "XKS_PROXY_ACCESS_DENIED", managing=_INVALID_CONFIGURATION
     )
     WRONG_PATH = ErrorCodes(
-        "The external key store proxy does not know the URI path.",
+        "The external key store proxy does not recognize the URI path.",
         "XKS_PROXY_INVALID_CONFIGURATION",
         managing=_INVALID_CONFIGURATION,
     )
-    BUSY = ErrorCodes("The external key store proxy is asked too often.", "XKS_PROXY_TIMED_OUT", managing=_UNREACHABLE)
+    BUSY = ErrorCodes(
+        "The external key store proxy is throttling requests.", "XKS_PROXY_TIMED_OUT", managing=_UNREACHABLE
+    )
     LATE = ErrorCodes(
-        "The external key store proxy does not answer in time.", "XKS_PROXY_TIMED_OUT", managing=_UNREACHABLE
+        "The external key store proxy did not respond in time.", "XKS_PROXY_TIMED_OUT", managing=_UNREACHABLE
     )
     UNREACHABLE = ErrorCodes(
         "The external key store proxy cannot be reached.", "XKS_PROXY_NOT_REACHABLE", managing=_UNREACHABLE
     )
     NO_TLS = ErrorCodes(
-        "The external key store proxy does not prove by TLS who it is.",
+        "The TLS identity of the external key store proxy could not be verified.",
         "XKS_PROXY_INVALID_TLS_CONFIGURATION",
         managing=_UNREACHABLE,
     )
-    NO_TOKEN = ErrorCodes("The HSMs of the cluster have no such token.", "CLUSTER_NOT_FOUND")
-    WRONG_PASSWORD = ErrorCodes("The HSM does not accept the password.", "INVALID_CREDENTIALS")
+    NO_TOKEN = ErrorCodes("The cluster's PKCS #11 token was not found on its HSMs.", "CLUSTER_NOT_FOUND")
+    WRONG_PASSWORD = ErrorCodes("The HSM rejected the password.", "INVALID_CREDENTIALS")
     LOCKED_OUT = ErrorCodes("The HSM has locked the user out.", "USER_LOCKED_OUT")
-    NO_USER = ErrorCodes("The HSM has no such user.", "USER_NOT_FOUND")
-    NO_HSM_KEY = ErrorCodes("The HSM does not find the key.", "INTERNAL_ERROR")
-    HSM_FAILED = ErrorCodes("The HSM does not do what it is asked.", "INTERNAL_ERROR")
+    NO_USER = ErrorCodes("The user does not exist on the HSM.", "USER_NOT_FOUND")
+    NO_HSM_KEY = ErrorCodes("The HSM cannot find the key.", "INTERNAL_ERROR")
+    HSM_FAILED = ErrorCodes("The HSM failed to perform the operation.", "INTERNAL_ERROR")
     HSM_UNAVAILABLE = ErrorCodes(
         "The HSM is busy or cannot be reached. Try again.", "INTERNAL_ERROR", placing=_TIMEOUT, using=_TIMEOUT
     )
@@ -150,18 +152,18 @@ TRANSITIONS: Final[Mapping[tuple[ConnectionStateType, KeyStoreEvent], Connection
 
 
 class BoundKey(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
-    """A key in a key store that a customer's key is bound to."""
+    """The binding of a key in a key store to a KMS key."""
 
     resource: str
-    """ARN of the customer's key."""
+    """The ARN of the KMS key."""
     made: int
     """When it was bound, in milliseconds since the epoch."""
     ended: bool = False
-    """Whether the customer's key has ended, and its key in the HSM is still to be destroyed."""
+    """Whether the KMS key was deleted or shredded, so that its key in the HSM still has to be destroyed."""
 
 
 class KeyStore(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
-    """A custom key store. Its representation omits secrets."""
+    """A custom key store. Its ``repr`` omits secrets."""
 
     id: str
     account: str
@@ -171,7 +173,7 @@ class KeyStore(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     """Milliseconds since the epoch."""
     state: ConnectionStateType = "DISCONNECTED"
     error: ConnectionErrorCodeType | None = None
-    """Why it is FAILED."""
+    """The reason for the state FAILED."""
     cluster: str = ""
     trust_anchor: str = ""
     password: str = ""
@@ -198,27 +200,27 @@ class KeyStore(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
         return msgspec.structs.replace(self, state=state, error=error)
 
     def invalid_state(self) -> ServiceError:
-        """Return the error for operations that the present state forbids."""
+        """Return the error for an operation that the current connection state does not allow."""
         return ServiceError(
             "CustomKeyStoreInvalidStateException", f"The ConnectionState of the custom key store is {self.state}."
         )
 
 
 def bind_key(store: KeyStore, key: str, resource: str, now: int) -> KeyStore:
-    """Return the key store with the customer's key ``resource`` bound to ``key``; unchanged if it was already.
+    """Return the key store with ``key`` bound to the KMS key ``resource``; unchanged if it is already bound to it.
 
-    Raises XksKeyAlreadyInUseException if another customer's key is bound to it.
+    Raises XksKeyAlreadyInUseException if ``key`` is bound to another KMS key.
     """
     held = store.keys.get(key)
     if held is None:
         return _with(store, key, BoundKey(resource=resource, made=now))
     if held.resource != resource:
-        raise ServiceError("XksKeyAlreadyInUseException", "The external key is that of another KMS key.")
+        raise ServiceError("XksKeyAlreadyInUseException", "The external key is already in use by another KMS key.")
     return store
 
 
 def fate(binding: KeyBinding, metadata: KeyMetadata) -> KeyFate | None:
-    """Return the state of the customer's key in a binding; None if the metadata does not match the binding."""
+    """Return whether the KMS key in a binding is living or ended; None if the metadata does not match the binding."""
     place = metadata.store
     if place is None or (metadata.arn, place.store, place.key) != (binding.resource, binding.store, binding.key):
         return None
@@ -226,10 +228,10 @@ def fate(binding: KeyBinding, metadata: KeyMetadata) -> KeyFate | None:
 
 
 def apply_statuses(store: KeyStore, statuses: Iterable[BindingStatus], now: int) -> KeyStore:
-    """Return the key store with reported key states applied; the same object if nothing changes.
+    """Return the key store with the reported key states applied; the same object if nothing changes.
 
-    A key in an HSM is destroyed only if a module reports that the customer's key has ended. A missing record proves
-    nothing, so the binding is dropped and the HSM's key stays.
+    A key in an HSM is destroyed only if a module reports that the KMS key has ended. A missing record proves nothing,
+    since it may have been lost or withheld, so the binding is removed and the key stays in the HSM.
     """
     keys = dict(store.keys)
     for status in statuses:
@@ -252,14 +254,14 @@ def unbind_keys(store: KeyStore, *keys: str) -> KeyStore:
 
 
 def bindings(store: KeyStore) -> Iterator[KeyBinding]:
-    """Yield the bindings of customers' keys that may still exist."""
+    """Yield the bindings of KMS keys that may still exist."""
     for key, held in store.keys.items():
         if not held.ended:
             yield KeyBinding(held.resource, store.id, key)
 
 
 def orphaned_keys(store: KeyStore) -> list[str]:
-    """Return the HSM keys to destroy, since their customers' keys have ended."""
+    """Return the HSM keys to destroy because their KMS keys have ended."""
     return [key for key, held in store.keys.items() if held.ended]
 
 

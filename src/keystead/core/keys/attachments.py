@@ -14,11 +14,11 @@ from keystead.identifiers import AccountId, AliasName
 T = TypeVar("T")
 
 PAGE: Final = 100
-"""Size of the largest page of aliases; a page looks up each one among all aliases of its key."""
+"""Equals the largest page of ListAliases, which searches the aliases of a key for every entry."""
 
 
 class KeyTag(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A tag; its key is unique within one KMS key."""
+    """A tag. Tag keys are unique within one KMS key."""
 
     key: str
     value: str
@@ -33,7 +33,7 @@ class KeyAlias(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class GrantConstraint(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The encryption context that a request must have, or contain."""
+    """The encryption context that a request must equal or contain."""
 
     kind: Literal["Equals", "Subset"]
     pairs: tuple[tuple[str, str], ...]
@@ -46,7 +46,7 @@ class KeyGrant(msgspec.Struct, frozen=True, array_like=True, gc=False):
     grant_id: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]
     created: int
     issuer: AccountId
-    """The account that created it."""
+    """The account that created the grant."""
     grantee: str
     retiring: str
     operations: tuple[GrantOperation, ...]
@@ -66,7 +66,7 @@ def write_tags(tags: tuple[KeyTag, ...]) -> bytes:
 
 
 def read_tags(written: bytes) -> tuple[KeyTag, ...]:
-    """Decode tags; raises RecordError for anything but the output of ``write_tags``."""
+    """Decode tags; raises RecordError for anything but the output of ``encode_tags``."""
     tags = _read(_TAGS, written)
     if len({tag.key for tag in tags}) != len(tags):
         raise RecordError("duplicate tag key")
@@ -80,7 +80,7 @@ def write_aliases(aliases: tuple[KeyAlias, ...]) -> bytes:
 
 @lru_cache(maxsize=PAGE)
 def read_aliases(written: bytes) -> tuple[KeyAlias, ...]:
-    """Decode aliases, sorted by name; raises RecordError for anything but the output of ``write_aliases``."""
+    """Decode aliases, sorted by name; raises RecordError for anything but the output of ``encode_aliases``."""
     aliases = _read(_ALIASES, written)
     if any(low.name >= high.name for low, high in pairwise(aliases)):
         raise RecordError("the aliases are not sorted")
@@ -93,7 +93,7 @@ def write_grants(grants: tuple[KeyGrant, ...]) -> bytes:
 
 
 def read_grants(written: bytes) -> tuple[KeyGrant, ...]:
-    """Decode grants, sorted by id; raises RecordError for anything but the output of ``write_grants``."""
+    """Decode grants, sorted by id; raises RecordError for anything but the output of ``encode_grants``."""
     grants = _read(_GRANTS, written)
     if any(low.grant_id >= high.grant_id for low, high in pairwise(grants)):
         raise RecordError("the grants are not sorted")

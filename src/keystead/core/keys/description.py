@@ -22,12 +22,12 @@ _FORMER: Final[dict[str, shapes.CustomerMasterKeySpec]] = {
 
 
 def seconds(moment: int) -> float:
-    """Convert milliseconds since the epoch to a timestamp of the service model."""
+    """Convert milliseconds since the epoch to the seconds that API responses use."""
     return moment / 1000
 
 
 def describe(metadata: KeyMetadata, now: int, *, connected: bool = True) -> shapes.KeyMetadata:
-    """Return what DescribeKey answers; ``connected`` is as for ``effective_state``."""
+    """Return the KeyMetadata of a DescribeKey response; for ``connected``, see ``get_effective_state``."""
     state = effective_state(metadata, now, connected=connected)
     return shapes.KeyMetadata(
         aws_account_id=metadata.account,
@@ -54,7 +54,7 @@ def describe(metadata: KeyMetadata, now: int, *, connected: bool = True) -> shap
 
 
 def algorithm_members(metadata: KeyMetadata) -> dict[str, Any]:
-    """Return the member that lists the key's algorithms; its name depends on the key usage."""
+    """Return the response member that lists the key's algorithms; its name depends on the key usage."""
     return {_MEMBERS[metadata.usage]: list(algorithms(metadata.spec, metadata.usage))}
 
 
@@ -64,7 +64,7 @@ def former_spec(spec: shapes.KeySpec) -> shapes.CustomerMasterKeySpec | None:
 
 
 def shown_material_id(metadata: KeyMetadata, version: KeyVersion) -> str | None:
-    """Return the key material id for answers; only symmetric encryption keys show it."""
+    """Return the key material id for responses; None unless the key is a symmetric encryption key."""
     return version.material_id.hex() if metadata.spec == SYMMETRIC else None
 
 
@@ -76,7 +76,7 @@ def _current_material_id(metadata: KeyMetadata) -> str | None:
 
 
 def expiration_members(expires: int) -> dict[str, Any]:
-    """Return the members for the expiration of imported material."""
+    """Return the ExpirationModel and ValidTo members for imported material that expires at ``expires`` (0: never)."""
     if not expires:
         return {"expiration_model": "KEY_MATERIAL_DOES_NOT_EXPIRE"}
     return {"expiration_model": "KEY_MATERIAL_EXPIRES", "valid_to": seconds(expires)}

@@ -1,7 +1,7 @@
-"""Scheduled deletion of keys and of expired material, which takes two modules (``spec/shredding.md``, section 5).
+"""Scheduled deletion of keys and of expired key material (``spec/shredding.md``, section 5).
 
-One module applies the dates in the sealed metadata, and another must have signed that they have passed. So no single
-wrong clock can destroy anything.
+Deletion needs two modules. One applies the dates in the sealed metadata, and another must have signed a statement that
+these dates have passed. So one wrong or manipulated clock cannot destroy anything.
 """
 
 from typing import Annotated, Any, Final
@@ -26,11 +26,11 @@ from keystead.primitives.signatures import IdentityKey, verify
 
 
 class DueStatement(msgspec.Struct, frozen=True, array_like=True):
-    """A member's signed statement that, by its clock, an end date in this head has passed."""
+    """A member's signed statement that, by its clock, an end date in a key's metadata has passed."""
 
     domain: Bytes32
     head: Bytes32
-    """SHA-256 of the head."""
+    """SHA-256 of the sealed metadata."""
     due: Annotated[int, Meta(ge=1, lt=2**53)]
     """The date when the key ends or its material expires."""
     member: Bytes16
@@ -45,7 +45,7 @@ def latest_due_date(metadata: KeyMetadata, now: int) -> int:
     named = () if metadata.shredded else (end_date(metadata), *(version.expires for version in metadata.materials))
     come = [moment for moment in named if 0 < moment <= now]
     if not come:
-        raise EndNotDue("neither the key nor its material is due to end by this module's clock")
+        raise EndNotDue("by this module's clock, neither the key nor its material is due for deletion")
     return max(come)
 
 
@@ -58,20 +58,23 @@ def sign_due_statement(domain: bytes, key: OpenedKey, now: int, member: ModuleId
 
 
 def agreed_due_date(state: DomainState, key: OpenedKey, statement: bytes, member: ModuleId, now: int) -> int:
-    """Return the latest end date that this module and the author of the statement agree on.
+    """Verify another member's statement, and return the latest end date that has passed by both clocks.
 
-    The only active member of a domain needs no statement. Raises EndNotDue, NotAgreed, FormatError, SignatureError.
+    If this module is the only active member, no statement is needed. Raises EndNotDue, NotAgreed, FormatError or
+    SignatureError.
     """
     due_here = latest_due_date(key.metadata, now)
     others = state.active - {member}
     if not others:
         return due_here
     if not statement:
-        raise NotAgreed("a scheduled end needs the statement of a second member")
+        raise NotAgreed("a scheduled deletion needs a statement from a second member")
     due_statement = CODEC.decode(statement)
     expected = (state.domain, sha256(key.sealed))
+    # Stops a module from agreeing with itself, and stops the replay of a statement after the key has changed, for
+    # example after its deletion was cancelled.
     if due_statement.member not in others or (due_statement.domain, due_statement.head) != expected:
-        raise NotAgreed("the statement is for another key state, or its author is no other active member")
+        raise NotAgreed("the statement is for another key state, or was not signed by another active member")
     author = state.members_by_id[ModuleId(due_statement.member)]
     verify(
         author.identity,
@@ -83,7 +86,7 @@ def agreed_due_date(state: DomainState, key: OpenedKey, statement: bytes, member
 
 
 def end_change(vault: Vault, key: OpenedKey, moment: int, now: int) -> Change:
-    """Return the change for an agreed date: end the key, or else remove expired material."""
+    """Return the change for an agreed due date: delete the key if it is due, otherwise remove expired material."""
     if 0 < end_date(key.metadata) <= moment:
         return _deleted(vault, key, now)
     removed = expired_versions(key.metadata, moment)
@@ -96,17 +99,17 @@ def _deleted(vault: Vault, key: OpenedKey, now: int) -> Change:
 
 
 def marking_fields(marked: int) -> dict[str, Any]:
-    """Return the field changes that mark a key for shredding."""
+    """Return the metadata changes that mark a key for shredding at the time ``marked``."""
     return {"shredded": marked, "state": "Disabled", "deletion": 0, "deletion_window": 0, "rule": None}
 
 
 def emptied_attachments(metadata: KeyMetadata) -> dict[str, bytes]:
-    """Return the attachments to empty when a key ends."""
+    """Return empty replacements for the aliases and grants of a key that ends."""
     return {kind: b"" for kind in (ALIASES, GRANTS) if metadata.digest_of(kind)}
 
 
 def released_aliases(key: OpenedKey) -> tuple[AliasChange, ...]:
-    """Return the changes that release the key's aliases; raises RecordError if these were not supplied."""
+    """Return the index changes that free the key's aliases; raises RecordError if the aliases were not supplied."""
     metadata = key.metadata
     return tuple(
         AliasChange(metadata.account, metadata.region, alias.name, None, metadata.key_id)

@@ -14,22 +14,22 @@ def is_complete(metadata: KeyMetadata, now: int) -> bool:
 
 
 def valid_to(metadata: KeyMetadata) -> int:
-    """Return when the first version expires; 0 if none does."""
+    """Return the earliest time at which a version's material expires; 0 if none expires."""
     return min((version.expires for version in metadata.versions if version.expires), default=0)
 
 
 def expired_versions(metadata: KeyMetadata, moment: int) -> tuple[int, ...]:
-    """Return the numbers of versions that expire by this moment, and are not removed yet."""
+    """Return the numbers of the versions whose material expires by ``time_ms`` and has not been removed yet."""
     return tuple(version.number for version in metadata.materials if 0 < version.expires <= moment)
 
 
 def as_of(metadata: KeyMetadata, now: int, newest: DomainKeyId) -> KeyMetadata:
-    """Return the metadata as if all expired material had been removed already."""
+    """Return a copy of the metadata as if all material that has expired by ``now`` had been removed."""
     return replace(metadata, **remove_material(metadata, expired_versions(metadata, now), newest))
 
 
 def insert_version(metadata: KeyMetadata, version: KeyVersion) -> dict[str, Any]:
-    """Return the field changes that insert or replace a version, or the pending one."""
+    """Return the metadata changes that insert or replace a version, or the pending version."""
     if not version.number:
         return {"pending": version}
     before, after = metadata.versions[: version.number - 1], metadata.versions[version.number :]
@@ -37,9 +37,9 @@ def insert_version(metadata: KeyMetadata, version: KeyVersion) -> dict[str, Any]
 
 
 def remove_material(metadata: KeyMetadata, numbers: tuple[int, ...], newest: DomainKeyId) -> dict[str, Any]:
-    """Return the field changes that remove the material of these versions; the versions stay for a new import.
+    """Return the metadata changes that remove the material of these versions, which stay listed for a reimport.
 
-    ``newest`` is the newest domain key: no later one ever seals the removed tokens.
+    ``newest`` is the newest domain key. It is recorded because no later domain key can have sealed the removed tokens.
     """
     left = {
         version.number: replace(version, expires=0, removed_from=newest)

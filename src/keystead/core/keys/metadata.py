@@ -1,4 +1,7 @@
-"""A key's metadata: every field but its material (``spec/key-record.md``). Its sealed form is the record's head."""
+"""A key's metadata: every field except its material (``spec/key-record.md``).
+
+The sealed metadata is called the head of the key's record.
+"""
 
 from typing import Annotated, Final, Literal, TypeAlias
 
@@ -17,16 +20,16 @@ FORMAT_2: Final = 2
 FORMAT_3: Final = 3
 FORMAT_4: Final = 4
 _MISSING: Final = {FORMAT: 4, FORMAT_2: 3, FORMAT_3: 1}
-"""Last fields that each format lacks: ``KeyMetadata.left_under``, ``old_uses``, ``rekeyed_from`` and ``signers``."""
+"""How many trailing fields each format omits, of ``left_under``, ``old_uses``, ``rekeyed_from`` and ``signers``."""
 MOST_SIGNERS: Final = 2
 EXTERNAL: Final = "EXTERNAL"
-"""Origin of keys with imported material."""
+"""The origin of keys with imported material."""
 STORES: Final[frozenset[shapes.OriginType]] = frozenset(("AWS_CLOUDHSM", "EXTERNAL_KEY_STORE"))
 """Origins of keys in a custom key store; each is also the name of a key store type."""
 OWN_HSMS: Final = "hsm"
-"""Id of the custom key store that every domain of hardware security modules has: these modules themselves."""
+"""The id of the built-in custom key store of a domain whose members are all HSMs; it stands for those members."""
 PENDING: Final = 0
-"""Version number of pending material."""
+"""The version number of material that is waiting to become the next version."""
 AttachmentDigest: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=32)]
 """SHA-256 of an attachment; empty if the key has none."""
 Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
@@ -38,15 +41,14 @@ _encoder: Final = msgspec.msgpack.Encoder()
 _ARRAY: Final = 3
 """Size of the header of a MessagePack array with 16 or more elements."""
 DAY: Final = 86_400_000
-"""Milliseconds."""
 SHORTEST_NOTICE: Final = 7 * DAY
-"""Minimum milliseconds until a rule shreds a key: the minimum waiting period of AWS for deletion."""
+"""A shredding rule takes effect no sooner than this, which equals the shortest deletion waiting period of AWS KMS."""
 GRAIN: Final = 3_600_000
-"""Milliseconds between two recorded uses of a key, so that few uses write its metadata."""
+"""Minimum interval between two recorded uses of a key, so that few uses cause a metadata write."""
 
 
 class MultiRegion(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False):
-    """What a multi-Region key knows of its related keys. Each tuple is sorted."""
+    """The replication state of a multi-Region key: its view of its related keys. Each tuple is sorted."""
 
     primary: Region
     """The region of the primary key, which decides the shared properties."""
@@ -54,13 +56,13 @@ class MultiRegion(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
     offered: tuple[Region, ...] = ()
     """Regions that were sent the material, and have not confirmed a replica yet."""
     former: tuple[Region, ...] = ()
-    """Regions whose replica has ended, and that were offered none since."""
+    """Regions whose replica has ended, and that have not been offered a new one since."""
     edition: Annotated[int, msgspec.Meta(ge=1)] = 1
     """Version of the shared properties; only the primary key increments it."""
     unacknowledged: tuple[Region, ...] = ()
-    """Regions that have not acknowledged this key's edition; for a replica, its creation or end."""
+    """Regions that have not acknowledged this key's edition or, for a replica, its creation or end."""
     sent_until: Bytes16 | None = None
-    """Of an ended replica: the newest domain key when its primary stopped sending material here."""
+    """For an ended replica: the newest domain key at the time when its primary stopped sending material here."""
 
 
 class KeyVersion(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False):
@@ -80,7 +82,7 @@ class KeyVersion(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=
     expires: Moment = 0
     """When imported material expires; 0 for never, and after its removal."""
     description: str = ""
-    """KeyMaterialDescription of the import; otherwise the name that a caller gave the material, if any."""
+    """The KeyMaterialDescription of imported material; otherwise the name that a caller gave the material, if any."""
     removed_from: Bytes16 | None = None
     """The newest domain key when the material was removed; None if it was not."""
 
@@ -95,7 +97,7 @@ class KeyVersion(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=
 
 
 class RecentProof(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Proof of a request that changed the key, remembered until it expires to prevent replays."""
+    """The proof of a request that changed the key, stored until it expires so that the request cannot be replayed."""
 
     proof: Bytes16
     expires: Moment
@@ -120,11 +122,11 @@ class ShreddingRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True, 
     unused: Days = 0
     """Days without use; 0 for no limit."""
     since: Count
-    """When the rule was set, or the last replica ended and it applied again, in milliseconds since the epoch."""
+    """When the rule was set, or took effect again after the last replica ended, in milliseconds since the epoch."""
 
 
 class StoreKey(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False):
-    """The key in a custom key store that every use of this key needs."""
+    """The key in a custom key store that backs a KMS key, and is needed for every use of it."""
 
     store: str
     """Id of the key store."""
@@ -135,24 +137,29 @@ class StoreKey(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=Fa
 
 
 HANDED_OVER: Final = b"\x00"
-"""In place of a lock: the owner gets the sealed key, which the service still has."""
+"""A value of ``Suspension.lock``: the sealed key was given to the owner, and the service still has a copy."""
 CONFIRMED: Final = b"\x01"
-"""In place of a lock: only the owner has the sealed key."""
+"""A value of ``Suspension.lock``: only the owner has the sealed key."""
 _SHORTEST_LOCK: Final = 384
 
 
 class Suspension(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """How a suspended key is locked to its owner, or handed over."""
+    """The state of a suspended key, which is either locked to its owner's public key or handed over."""
 
     since: Count
     """Milliseconds since the epoch."""
     holder: Bytes32
-    """SHA-256 of the owner's public key (SubjectPublicKeyInfo); its private key reinstates the key. Of a key that is
-    handed over, that of the sealed key."""
+    """SHA-256 of the owner's public key (SubjectPublicKeyInfo), whose private key reinstates the key.
+
+    For a key that was handed over, SHA-256 of the sealed key.
+    """
     lock: Annotated[bytes, msgspec.Meta(min_length=1, max_length=512)]
-    """The key that encrypts the material in the key tokens, encrypted to that public key; HANDED_OVER or CONFIRMED."""
+    """The key that encrypts the material in the key tokens, itself encrypted to the owner's public key.
+
+    For a key that was handed over, ``HANDOVER_STARTED`` or ``HANDOVER_CONFIRMED``.
+    """
     domain_key: Bytes16
-    """The newest domain key when the usable form of the material was removed: no later one sealed it."""
+    """The newest domain key when the usable material was removed; no later domain key has sealed that material."""
 
     @property
     def is_handed_over(self) -> bool:
@@ -161,21 +168,21 @@ class Suspension(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False):
-    """All fields of a key but its material."""
+    """All fields of a key except its material."""
 
     format: Literal[1, 2, 3, 4] = FORMAT
     account: AccountId
     region: Region
     key_id: KeyId
     generation: Count
-    """Counts the changes of the key, from 1."""
+    """Starts at 1, and increases with every change of the key."""
     created: Moment
     spec: shapes.KeySpec
     usage: shapes.KeyUsageType
     origin: shapes.OriginType
     manager: Literal["CUSTOMER", "AWS"] = "CUSTOMER"
     multi_region: MultiRegion | None = None
-    """None for a key of one region."""
+    """None for a single-Region key."""
     state: shapes.KeyState = "Enabled"
     description: str = ""
     deletion: Moment = 0
@@ -183,13 +190,13 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
     deletion_window: Days = 0
     """Requested waiting period in days; only while the key is pending deletion."""
     shredded: Moment = 0
-    """When the key was marked for shredding; callers see no such key from then on."""
+    """When the key was marked for shredding. From then on, callers get NotFoundException for it."""
     suspended: Suspension | None = None
-    """Set while the key is suspended: no module can open its tokens, and every use is refused."""
+    """Set while the key is suspended: no module can open its tokens, and every use is rejected."""
     rotation_period: Days = 0
     """Days between automatic rotations; 0 if disabled."""
     rotation_due: Moment = 0
-    """Date of the next automatic rotation; 0 exactly if disabled."""
+    """Date of the next automatic rotation; 0 if and only if rotation is disabled."""
     versions: tuple[KeyVersion, ...]
     """Oldest first; only the newest encrypts. Empty until the first import of a key with imported material."""
     pending: KeyVersion | None = None
@@ -200,6 +207,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
     aliases: AttachmentDigest = b""
     grants: AttachmentDigest = b""
     recent: tuple[RecentProof, ...] = ()
+    """Proofs of recent changes, for replay protection."""
     used: Moment = 0
     """Last recorded use (``core.operations.lifecycle.last_usage``)."""
     used_for: shapes.KeyLastUsageTrackingOperation | None = None
@@ -207,19 +215,22 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
     rule: ShreddingRule | None = None
     """Rule for automatic shredding, if any."""
     store: StoreKey | None = None
-    """Set exactly if the origin is a custom key store."""
+    """Set if and only if the origin is a custom key store."""
     used_by: Bytes16 | None = None
     """Proof id of the last recorded use."""
     left_under: Bytes16 | None = None
     """The newest domain key when pending material was last discarded."""
     old_uses: tuple[OldUse, ...] = ()
-    """By version. A version without an entry was not used since a newer one exists, or since format 3 does."""
-    rekeyed_from: KeyId | None = None
-    """The key for whose data ReKey created this one, with its policy and tags."""
-    signers: Annotated[tuple[Bytes32, ...], msgspec.Meta(max_length=MOST_SIGNERS)] = ()
-    """SHA-256 of the public keys of which one must have signed each request to use or change the key; sorted.
+    """Last uses of older versions, sorted by version.
 
-    They never change. Without any, the word of the authentication service suffices.
+    A version without an entry has not been used since it was superseded, or since format 3 was introduced.
+    """
+    rekeyed_from: KeyId | None = None
+    """If ReKey created this key: the source key, from which it inherited its policy and tags."""
+    signers: Annotated[tuple[Bytes32, ...], msgspec.Meta(max_length=MOST_SIGNERS)] = ()
+    """Sorted SHA-256 digests of public keys, one of which must sign each request that uses or changes the key.
+
+    The signers never change. If there are none, the authentication service's proof is sufficient.
     """
 
     @property
@@ -234,7 +245,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
 
     @property
     def outer_store(self) -> StoreKey | None:
-        """The key outside of the domain that every use of this key needs, if any."""
+        """The backing key in a key store outside the domain; None if the key has none or is in the domain's HSMs."""
         return None if self.is_in_hsms else self.store
 
     @property
@@ -244,7 +255,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
 
     @property
     def replicas(self) -> tuple[Region, ...]:
-        """Regions of this primary key's replicas; empty for a replica and for a key of one region."""
+        """Regions of this primary key's replicas; empty for a replica and for a single-Region key."""
         return () if self.multi_region is None or self.is_replica else self.multi_region.replicas
 
     @property
@@ -254,7 +265,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
 
     @property
     def materials(self) -> tuple[KeyVersion, ...]:
-        """Every version, and the pending one."""
+        """Every version, including the pending one."""
         return self.versions if self.pending is None else (*self.versions, self.pending)
 
     def ends_after(self, before: "KeyMetadata") -> bool:
@@ -268,7 +279,10 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
         return self.versions[number - 1] if 1 <= number <= len(self.versions) else None
 
     def held_as(self, number: int) -> int:
-        """Return where this region stores a version's material: it may be pending here and in use elsewhere."""
+        """Return the number under which this region stores a version.
+
+        A version may still be pending here while another region already uses it.
+        """
         waits = self.multi_region is not None and self.pending is not None and self.pending.is_there
         return PENDING if waits and number == len(self.versions) + 1 else number
 
@@ -290,7 +304,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
 
 
 def format_level(metadata: KeyMetadata) -> int:
-    """Return the first format level whose processes read this metadata."""
+    """Return the lowest format level at which all processes can read this metadata."""
     is_damaged = metadata.origin != EXTERNAL and not all(version.is_there for version in metadata.materials)
     is_handed_over = metadata.suspended is not None and metadata.suspended.is_handed_over
     is_new = is_handed_over or metadata.is_in_hsms or metadata.format != FORMAT
@@ -300,7 +314,7 @@ def format_level(metadata: KeyMetadata) -> int:
 
 
 def in_oldest_format(metadata: KeyMetadata) -> KeyMetadata:
-    """Return the metadata with the oldest format that has all of its fields."""
+    """Return the metadata in the oldest format that can hold all of its fields."""
     needed = _oldest_format(metadata)
     return metadata if metadata.format == needed else replace(metadata, format=needed)
 
@@ -314,7 +328,7 @@ def _oldest_format(metadata: KeyMetadata) -> int:
 
 
 def _write(metadata: KeyMetadata) -> bytes:
-    """Encode as an array. Older formats lack the last fields, which are empty and have one byte each."""
+    """Encode the metadata as an array, and cut off the empty one-byte fields that an older format omits."""
     written = _encoder.encode(metadata)
     missing = _MISSING.get(metadata.format, 0)
     if not missing:
@@ -332,10 +346,10 @@ def encode(metadata: KeyMetadata) -> bytes:
 
 
 def decode(written: Buffer) -> KeyMetadata:
-    """Return the metadata.
+    """Decode and validate key metadata.
 
     Raises:
-        FormatError: not the canonical encoding, or the fields contradict one another.
+        FormatError: the encoding is not canonical, or the fields contradict one another.
     """
     metadata = _CODEC.decode(written)
     if not _consistent(metadata):
@@ -382,10 +396,10 @@ def _has_material(metadata: KeyMetadata) -> bool:
 
 
 def end_date(metadata: KeyMetadata) -> int:
-    """Return when the key is deleted or shredded, in milliseconds since the epoch; 0 for never.
+    """Return when the key will be deleted or shredded, in milliseconds since the epoch; 0 for never.
 
-    Time without use counts from the last recorded use or from when the rule applies. It is longer by ``GRAIN``, since a
-    later use may be unrecorded.
+    Idle time counts from the last recorded use, or from when the rule took effect. It is extended by
+    ``LAST_USED_RESOLUTION_MS``, because a later use may not have been recorded.
     """
     if metadata.replicas:  # a primary key outlives its replicas
         return 0
@@ -401,9 +415,10 @@ def end_date(metadata: KeyMetadata) -> int:
 
 
 def rule_beside(metadata: KeyMetadata, related: MultiRegion, now: int) -> ShreddingRule | None:
-    """Return the key's shredding rule once it has these related keys.
+    """Return the key's shredding rule for the new replication state ``related``.
 
-    A rule that replicas suspended gives its full notice again: its date may have passed meanwhile.
+    A rule has no effect while the key has replicas, and its date may pass meanwhile. So its notice period restarts when
+    the last replica is gone.
     """
     applies_again = metadata.replicas and not replace(metadata, multi_region=related).replicas
     return replace(metadata.rule, since=now) if metadata.rule and applies_again else metadata.rule

@@ -16,9 +16,9 @@ NOTHING: Final[Mapping[str, bytes]] = {}
 
 
 def may_have_pending_replication(metadata: KeyMetadata) -> bool:
-    """Whether related keys may lack an update, or the key may have a step to take once they have acknowledged.
+    """Whether related keys may lack an update, or the key may have a step to take once they acknowledge it.
 
-    May report false positives, never false negatives: maintenance looks at no other keys.
+    False positives are harmless. False negatives must not occur, because maintenance scans only the keys flagged here.
     """
     if metadata.multi_region is None:
         return False
@@ -37,7 +37,7 @@ def next_state(
 ) -> KeyChange:
     """Return the change that sets these metadata fields, adds and removes tokens, and replaces attachments.
 
-    Raises what ``write_metadata`` raises.
+    Raises the same errors as ``write_metadata``.
     """
     metadata = announced(key.metadata, replace(key.metadata, generation=key.metadata.generation + 1, **fields))
     return write_metadata(
@@ -51,7 +51,7 @@ def next_state(
 
 
 def token_fields(metadata: KeyMetadata, tokens: tuple[TokenChange, ...]) -> dict[str, Any]:
-    """Return the field changes that point the metadata to these tokens."""
+    """Return the metadata changes that record the digests of these key tokens."""
     digests = {token.version: sha256(token.token) for token in tokens}
 
     def named(version: KeyVersion) -> KeyVersion:
@@ -73,9 +73,10 @@ def write_metadata(
     removed: tuple[int, ...] = (),
     revives: bool = False,
 ) -> KeyChange:
-    """Return the change that writes this metadata with these attachments; ``replaced`` is None for a new key.
+    """Seal the metadata, and return the change that stores it with these tokens and attachments.
 
-    Raises what ``Vault.require_level`` raises if the metadata needs a higher format level than the replaced record.
+    ``replaced`` is the key's current record, or None for a new key. Raises the errors of ``Vault.require_level`` if the
+    metadata needs a higher format level than that record.
     """
     metadata = in_oldest_format(metadata)
     level = format_level(metadata)

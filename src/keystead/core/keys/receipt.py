@@ -1,7 +1,7 @@
 """Shredding receipts: proof of a key's destruction, signed by every member and verifiable offline.
 
-A member signs only what it verified: the mark in the key's metadata, the domain keys of its tokens, and the domain
-state that it has installed (``spec/shredding.md``, section 6).
+A member signs only facts that it has verified itself: the shredding mark in the key's metadata, the domain keys of its
+tokens, and the installed domain state (``spec/shredding.md``, section 6).
 """
 
 from collections.abc import Iterable, Mapping
@@ -21,7 +21,7 @@ from keystead.primitives.labels import Label
 from keystead.primitives.signatures import IdentityKey, verify
 
 NAMESPACE: Final = "keystead.receipt.v1"
-"""Signature namespace of an operator's request for a receipt; it signs the digest of the key's head."""
+"""Signature namespace of an operator's request for a receipt. The operator signs the digest of the sealed metadata."""
 
 
 class LeftBehind(msgspec.Struct, frozen=True, array_like=True):
@@ -34,7 +34,7 @@ class LeftBehind(msgspec.Struct, frozen=True, array_like=True):
     token: Bytes32
     """SHA-256 of the key token."""
     domain_keys: Annotated[tuple[DroppedKey, ...], Meta(min_length=1)]
-    """All that may have sealed the material, oldest first."""
+    """Every domain key that may have sealed the material, oldest first."""
 
 
 class ReceiptBody(msgspec.Struct, frozen=True, array_like=True):
@@ -51,16 +51,16 @@ class ReceiptBody(msgspec.Struct, frozen=True, array_like=True):
     marked: int
     """When the key was marked for shredding, in milliseconds since the epoch."""
     head: Bytes32
-    """SHA-256 of the head with the mark."""
+    """SHA-256 of the sealed metadata that contains the shredding mark."""
     materials: tuple[LeftBehind, ...]
     holders: tuple[Holder, ...]
     """Every sealing key that ever received one of the domain keys, in the order of the domain."""
     given_up: str
-    """Region of a primary key that never acknowledged the end and is no longer awaited; else empty."""
+    """The region of a primary key that never acknowledged this key's end and is no longer waited for; else empty."""
 
     @property
     def outstanding(self) -> tuple[Holder, ...]:
-        """Return the holders not known to be destroyed; shredding is complete if there are none."""
+        """The holders that are not known to be destroyed; shredding is complete if there are none."""
         return tuple(holder for holder in self.holders if holder.fate not in {Fate.RENEWED, Fate.DESTROYED})
 
 
@@ -92,7 +92,7 @@ def receipt_body(key: OpenedKey, state: DomainState, token: bytes) -> bytes:
     metadata = key.metadata
     found = shredding_progress(metadata, key.resting(), state)
     if found.status == "NONE" or not metadata.materials:
-        raise NotShredded("the key is not marked to be shredded, or never had any material")
+        raise NotShredded("the key is not marked for shredding, or never had any material")
     if found.awaited:
         raise NotShredded(
             f"the primary key in {found.awaited} has not acknowledged this key's end, and may still send its material"
@@ -117,7 +117,7 @@ def receipt_body(key: OpenedKey, state: DomainState, token: bytes) -> bytes:
 
 
 def sign_body(body: bytes, member: ModuleId, key: IdentityKey) -> ReceiptSignature:
-    """Sign a body that this member has computed itself."""
+    """Sign a receipt body. The member must have built the body itself."""
     return ReceiptSignature(member, key.sign(Label.SHREDDING_RECEIPT, body))
 
 
@@ -136,7 +136,7 @@ def verify_receipt(encoded: bytes, states: Mapping[bytes, DomainState]) -> Recei
     body = BODY_CODEC.decode(receipt.body)
     state = states.get(body.token)
     if state is None or (state.domain, state.version) != (body.domain, body.version):
-        raise ReceiptRefused("the receipt is of a version that the domain's documents do not lead to")
+        raise ReceiptRefused("the receipt refers to a domain version that is not in the domain's verified history")
     _check_history(body, state)
     _check_signatures(receipt, state)
     return body
@@ -146,35 +146,37 @@ def _dropped(found: Shredding, version: int) -> tuple[DroppedKey, ...]:
     reached = found.reaches[version]
     dropped = tuple(domain_key for domain_key in reached if isinstance(domain_key, DroppedKey))
     if dropped != reached:
-        raise NotShredded("a domain key that may have sealed the key material is not dropped yet")
+        raise NotShredded("a domain key that may have sealed the key material has not been dropped yet")
     return dropped
 
 
 def _check_history(body: ReceiptBody, state: DomainState) -> None:
     if not body.materials:
-        raise ReceiptRefused("the receipt is of no material")
+        raise ReceiptRefused("the receipt lists no key material")
     for version in body.materials:
         _check_span(version, state)
     keys = {DomainKeyId(key.id) for version in body.materials for key in version.domain_keys}
+    # Stops a receipt from claiming complete destruction by omitting a module that could still open a domain key.
     if body.holders != tuple(
         holder for holder in state.holders if any(holder in state.holders_of(key) for key in keys)
     ):
-        raise ReceiptRefused("the holders in the receipt are not those of the domain")
+        raise ReceiptRefused("the holders in the receipt do not match the domain's history")
 
 
 def _check_span(version: LeftBehind, state: DomainState) -> None:
-    """Refuse unless the receipt lists every domain key from the first to the last, as the domain dropped it."""
+    """Raise ReceiptRefused unless the domain keys from first to last are exactly those that the domain dropped."""
     first, last = version.domain_keys[0], version.domain_keys[-1]
     try:
         known = domain_keys_between(state, DomainKeyId(first.id), DomainKeyId(last.id))
     except RecordError as error:
         raise ReceiptRefused(str(error)) from None
     if version.domain_keys != known:
-        raise ReceiptRefused("the domain keys in the receipt are not those that the domain dropped")
+        raise ReceiptRefused("the domain keys in the receipt do not match those that the domain dropped")
 
 
 def _check_signatures(receipt: Receipt, state: DomainState) -> None:
     members = [member for member in state.members if member.id in state.active]
+    # All members must sign, so that one compromised module cannot certify a destruction that did not happen.
     if [signature.member for signature in receipt.signatures] != [member.id for member in members]:
         raise SignatureError("the receipt is not signed by every active member")
     for member, signature in zip(members, receipt.signatures, strict=True):

@@ -1,4 +1,4 @@
-"""The stored form of a customer's key, the changes of it that security modules return, and the opened record.
+"""A KMS key's stored record, the changes to it that security modules return, and the opened record.
 
 Only a security module seals or opens these records. To every other process they are opaque bytes with an index.
 """
@@ -20,11 +20,11 @@ ALIASES: Final = "aliases"
 GRANTS: Final = "grants"
 PUBLIC_KEY: Final = "public_key"
 UNLIMITED: Final = 2**63 - 1
-"""No limit on the keys of an account."""
+"""The key quota of an account that has no limit."""
 Owner: TypeAlias = tuple[AccountId, Region]
-"""Account and region of a key, as indexed."""
+"""The account and region of a key, as the repository indexes them."""
 ATTACHMENTS: Final = (POLICY, TAGS, ALIASES, GRANTS, PUBLIC_KEY)
-"""Kinds of unencrypted content, each authenticated by its SHA-256 in the key's metadata."""
+"""Attachments are not encrypted; each is authenticated by its SHA-256 in the key's metadata."""
 NO_ATTACHMENT: Final = b""
 
 
@@ -40,13 +40,13 @@ class KeyRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class KeyChange(msgspec.Struct, frozen=True, array_like=True):
-    """A key's next state, made by a module."""
+    """The next state of one key, as built by a security module."""
 
     key_id: KeyId
     account: AccountId
     region: Region
     replaces: bytes
-    """SHA-256 of the head that this change replaces; empty for a new key."""
+    """SHA-256 of the sealed metadata that this change replaces; empty for a new key."""
     head: bytes
     head_domain_key: DomainKeyId
     tokens: tuple["TokenChange", ...] = ()
@@ -58,9 +58,9 @@ class KeyChange(msgspec.Struct, frozen=True, array_like=True):
     ends: bool = False
     """Whether this ends the key, so that it no longer counts against the account's quota."""
     revives: bool = False
-    """Whether this revives an ended key, which counts again."""
+    """Whether this replaces an ended key with a live one, which counts against the quota again."""
     replication_pending: bool = False
-    """Whether the key may need replication or another step by itself. Rewrapping leaves the stored value as it is."""
+    """Whether the key may need replication or a follow-up step. Rewrapping leaves the stored flag unchanged."""
 
 
 class TokenChange(msgspec.Struct, frozen=True, array_like=True):
@@ -99,11 +99,11 @@ def merged(record: KeyRecord, change: KeyChange) -> KeyRecord:
 
 
 class OpenedKey(msgspec.Struct, frozen=True, gc=False):
-    """A key with its opened metadata. Its tokens and attachments match their digests there."""
+    """A key whose metadata was decrypted, and whose tokens and attachments were verified against it."""
 
     metadata: KeyMetadata
     sealed: bytes
-    """The stored head; a change refers to it by digest."""
+    """The sealed metadata as stored; a change refers to it by its digest."""
     tokens: Mapping[int, bytes]
     """The supplied key tokens, by version."""
     attachments: Mapping[str, bytes]
@@ -127,11 +127,13 @@ class OpenedKey(msgspec.Struct, frozen=True, gc=False):
         except KeyError as error:
             expected = self.metadata.version(version)
             if expected is not None and not expected.is_there:
-                raise MaterialLost(f"{self.metadata.arn} has lost the key material that this needs.") from None
+                raise MaterialLost(
+                    f"{self.metadata.arn} no longer has the key material that this request needs."
+                ) from None
             raise RecordError("the record lacks the key token of a version") from error
 
     def resting(self) -> dict[int, DomainKeyId]:
-        """Return the domain key of each version's key token; for removed material, the last possible one.
+        """Return the domain key that seals each version's token; for removed material, the last that can have.
 
         Raises RecordError if a token was not supplied.
         """
@@ -153,14 +155,14 @@ class OpenedKey(msgspec.Struct, frozen=True, gc=False):
 
 
 def attachment_digest(content: bytes) -> bytes:
-    """Return the digest of an attachment as metadata has it; empty for no content."""
+    """Return the digest of an attachment as the metadata stores it; empty if there is no content."""
     return sha256(content) if content else NO_ATTACHMENT
 
 
 def open_record(written_head: bytes, record: KeyRecord) -> OpenedKey:
-    """Verify a record against ``written_head``, the decrypted content of its head.
+    """Verify a record against its decrypted metadata, and return the opened key.
 
-    Does not check that it is the requested key: ``core.operations.references`` does.
+    This does not check that the record is for the requested key; ``core.operations.references`` does.
 
     Raises:
         RecordError: the metadata is malformed, or a token or attachment does not match its digest.
@@ -169,10 +171,13 @@ def open_record(written_head: bytes, record: KeyRecord) -> OpenedKey:
         metadata = decode(written_head)
     except FormatError as error:
         raise RecordError("the key metadata is malformed") from error
+    # Stops anyone who controls the database or a front end from supplying another key's token, or a token whose
+    # material was removed.
     for number, token in record.tokens.items():
         version = metadata.version(number)
         if version is None or not version.is_there or sha256(token) != version.token:
             raise RecordError("a key token does not match its digest in the metadata")
+    # Stops the database or a front end from substituting a forged or outdated policy, grant, tag or alias.
     for kind, content in record.attachments.items():
         if attachment_digest(content) != metadata.digest_of(kind):
             raise RecordError("an attachment does not match its digest in the metadata")

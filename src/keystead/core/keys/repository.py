@@ -1,6 +1,6 @@
-"""Ports of the key repository, one for each role, so that a reader cannot write.
+"""Interfaces of the key repository, split by type of access so that a reader cannot write.
 
-Every method may raise RepositoryUnavailable. Nothing that a reader returns is authenticated yet.
+Every method may raise RepositoryUnavailable. Data from a reader is untrusted until a module has verified it.
 """
 
 from typing import Protocol
@@ -19,25 +19,26 @@ class KeyReader(Protocol):
         """
 
     async def alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
-        """Return the key that the index lists for an alias."""
+        """Return the id of the key that an alias points to according to the index, or None."""
 
     async def page_of_keys(self, account: AccountId, region: Region, after: KeyId, limit: int) -> list[KeyRecord]:
-        """Return up to ``limit`` heads (as records) with ids above ``after``, by id."""
+        """Return up to ``limit`` records with ids above ``after``, sorted by id. They hold only the sealed metadata."""
 
     async def page_of_aliases(
         self, account: AccountId, region: Region, after: AliasName, limit: int
     ) -> list[tuple[AliasName, KeyRecord]]:
-        """Return up to ``limit`` alias names above ``after``, sorted, each with its key's head and aliases."""
+        """Return up to ``limit`` sorted alias names above ``after``, each with its key's metadata and aliases."""
 
     async def page_with_labels(
         self, account: AccountId, region: Region, after: KeyId, limit: int
     ) -> list[tuple[KeyId, KeyRecord]]:
-        """Return up to ``limit`` ids above ``after``, sorted, each with its key's head, aliases and tags."""
+        """Return up to ``limit`` sorted key ids above ``after``, each with its key's metadata, aliases and tags."""
 
     async def page_of_retirable(self, region: Region, principal: str, start: KeyId, limit: int) -> list[KeyRecord]:
         """Return up to ``limit`` keys of any account, from ``start`` on, with a grant that the principal may retire.
 
-        Records hold heads and grants, by key id. ``principal`` is what ``grant_index.principal_name`` returns.
+        The records hold sealed metadata and grants, and are sorted by key id. ``principal`` must be a result of
+        ``grant_index.normalize_grant_principal``.
         """
 
     async def count(self) -> int:
@@ -45,26 +46,26 @@ class KeyReader(Protocol):
 
 
 class HeadReader(Protocol):
-    """Scans the heads of all accounts' keys, for maintenance."""
+    """Scans the sealed metadata (heads) of all accounts' keys, for maintenance."""
 
     async def page_of_heads(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
-        """Return up to ``limit`` ids above ``after``, sorted, each with its head."""
+        """Return up to ``limit`` sorted key ids above ``after``, each with its sealed metadata."""
 
     async def page_of_pending_replication(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
-        """Like ``page_of_heads``, for keys with pending replication only; the index makes this fast."""
+        """Like ``list_heads``, but only for keys with pending replication; an index makes this fast."""
 
     async def record(self, key_id: KeyId) -> KeyRecord | None:
         """Return a consistent snapshot of one key with all tokens and attachments, or None."""
 
 
 class KeyWriter(Protocol):
-    """Writes the key repository."""
+    """Writes changes to the key repository."""
 
     async def apply(self, change: Change, *, revokes_access: bool = False) -> None:
         """Apply the change atomically and durably.
 
         Raises:
-            ChangesStopped: the database has lost changes. Not raised if this one only ``revokes_access``.
+            ChangesStopped: the database has lost changes. Not raised if ``revokes_access`` is true.
             ConflictError: a head or alias is not the one named in ``replaces``.
             DuplicateError: a new key id or alias exists.
             QuotaExceeded: the account has too many keys in the region. Ended keys do not count.
@@ -73,10 +74,10 @@ class KeyWriter(Protocol):
 
 
 class DomainKeyFence(Protocol):
-    """Controls which domain keys new records may be sealed under. Only the coordinator has it."""
+    """Controls which domain keys new records may be sealed under. Only the coordinator uses this interface."""
 
     async def admit(self, domain_key: DomainKeyId, now: int) -> None:
-        """Accept records under this domain key, durably. Does nothing for a known one: a fence is permanent."""
+        """Durably start to accept records under this domain key. A known key is left as it is: a fence is permanent."""
 
     async def fence(self, domain_key: DomainKeyId) -> None:
-        """Refuse records under this domain key, durably. No write under it succeeds after this returns."""
+        """Durably stop accepting records under this domain key. No write under it succeeds after this returns."""

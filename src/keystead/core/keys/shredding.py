@@ -1,4 +1,4 @@
-"""Shredding and suspension, and how far each is.
+"""Computes the progress of shredding and of suspension.
 
 Shredding: a marked key is not rewrapped when domain keys rotate, and is destroyed once the old ones are dropped
 (``spec/shredding.md``). The mark is permanent.
@@ -27,6 +27,7 @@ from keystead.identifiers import DomainKeyId, Region
 
 KnownKey: TypeAlias = DomainKeyEntry | DroppedKey
 CREATED_HERE: Final = "AWS_KMS"
+"""The origin of keys whose material a security module generated."""
 
 
 @unique
@@ -49,22 +50,22 @@ class Shredding(msgspec.Struct, frozen=True):
 
     status: ShreddingStatus
     resting: Mapping[int, KnownKey]
-    """The domain key of each version's token; for removed material, the last possible one."""
+    """The domain key that seals each version's token; for removed material, the last that can have."""
     reaches: Mapping[int, tuple[KnownKey, ...]]
-    """The domain keys to drop for each version, oldest first: all that may have sealed its material.
+    """For each version, every domain key that may have sealed its material, oldest first.
 
-    They include those added while a related key could still send the material, or pending material was stored.
+    This includes domain keys added while a related key could still send the material, or pending material was stored.
     """
     holders: tuple[Holder, ...]
     """Every sealing key that ever received one of these domain keys, in the order of the domain."""
     awaited: Region | None
-    """Region of a primary key that has not acknowledged the end, and may still send material here."""
+    """The region of a primary key that has not acknowledged this key's end, and may still send material here."""
     given_up: Region | None
-    """Region of such a primary key that is no longer awaited, because its domain is excluded."""
+    """The region of such a primary key if it is no longer waited for, because its domain was excluded."""
 
 
 def shredding_progress(metadata: KeyMetadata, resting: Mapping[int, DomainKeyId], state: DomainState) -> Shredding:
-    """Return the progress of shredding; ``resting`` has the domain key of each version's token.
+    """Return the progress of shredding; ``token_domain_keys`` has the domain key of each version's token.
 
     Shredding is complete when no related key can send material here, every domain key that may have sealed the material
     is dropped, and every sealing key that received one of them is renewed or destroyed. Former key tokens count too.
@@ -91,11 +92,12 @@ def domain_keys_of(
 ) -> tuple[KnownKey, ...]:
     """Return every domain key that may have protected a copy of this material, up to the newest of ``last``.
 
-    They begin with the one that sealed its first key token, unless the material may be from outside. Then it came with
-    an import token, or sealed to the modules of that time. Whoever recorded this can open it with what a module had
-    when it was written, and that module had every domain key that was still there when the material arrived.
+    The range normally starts with the domain key that sealed the first key token. Imported or replicated material needs
+    an earlier start, because it arrived with an import token or sealed to the modules of that time. An attacker who
+    recorded it can open it with the secrets that a module had when it was written, and that module had every domain key
+    that still existed when the material arrived.
 
-    Raises RecordError if the domain's history has no such span.
+    Raises RecordError if the domain's history has no such range.
     """
     first = _known(state, DomainKeyId(version.domain_key))
     if metadata.origin == EXTERNAL or metadata.multi_region is not None:
@@ -105,10 +107,10 @@ def domain_keys_of(
 
 
 def domain_keys_between(state: DomainState, first: DomainKeyId, *last: DomainKeyId) -> tuple[KnownKey, ...]:
-    """Return every domain key that may have sealed something, from ``first`` to the newest of ``last``.
+    """Return the domain keys from ``first`` to the newest of ``last``, oldest first.
 
-    Rewrapping always uses the newest domain key, so these are all that were added in that time. Copies under each of
-    them may exist. Raises RecordError if the domain's history has no such span.
+    Rewrapping always uses the newest domain key, so a copy may exist under each key added in that time. Raises
+    RecordError if the domain's history has no such range.
     """
     begun, ended = _known(state, first).since, max(_known(state, domain_key).since for domain_key in last)
     every: list[KnownKey] = [*state.dropped, *state.domain_keys]
@@ -156,11 +158,11 @@ def _status(
 
 
 class Copies(msgspec.Struct, frozen=True):
-    """Copies of the material that may still be readable without the owner."""
+    """Progress of a suspension: which old copies of the material may still be readable without the owner."""
 
     status: SuspensionStatus
     domain_keys: tuple[KnownKey, ...]
-    """The domain keys that may have sealed them; empty if the key is not suspended."""
+    """The domain keys that may have sealed those copies; empty if the key is not suspended."""
     holders: tuple[Holder, ...]
     """Every sealing key that ever received one of these domain keys."""
 
@@ -184,7 +186,7 @@ def _since(domain_key: KnownKey) -> int:
 
 
 def require_suspendable(metadata: KeyMetadata) -> None:
-    """Refuse to suspend a key whose material also exists elsewhere, or that is shredded when unused.
+    """Reject the suspension of a key whose material also exists elsewhere, or that is shredded when unused.
 
     Raises:
         ServiceError: KMSInvalidStateException if the key is suspended or has a rule for shredding unused keys;
@@ -192,15 +194,23 @@ def require_suspendable(metadata: KeyMetadata) -> None:
     """
     require_not_suspended(metadata)
     if metadata.rule is not None and metadata.rule.unused:
-        raise ServiceError("KMSInvalidStateException", f"{metadata.arn} is to be shredded when nobody uses it.")
+        raise ServiceError(
+            "KMSInvalidStateException",
+            f"{metadata.arn} has a rule that shreds it when unused. Delete the shredding rule before suspending it.",
+        )
     if metadata.origin != CREATED_HERE:
-        raise _unsupported(f"{metadata.arn} has material that was not made here: take it away where it is from.")
+        raise _unsupported(
+            f"{metadata.arn} cannot be suspended because its key material is imported or in a custom key store. "
+            "Delete the imported material, or disable the key in its key store."
+        )
     if metadata.multi_region is not None:
-        raise _unsupported(f"{metadata.arn} is a multi-Region key: its related keys have its material too.")
+        raise _unsupported(
+            f"{metadata.arn} is a multi-Region key and cannot be suspended: its related keys have the same material."
+        )
 
 
 def require_not_suspended(metadata: KeyMetadata) -> None:
-    """Raise ServiceError, KMSInvalidStateException, if the key is suspended."""
+    """Raise KMSInvalidStateException if the key is suspended."""
     if metadata.suspended is not None:
         raise ServiceError("KMSInvalidStateException", f"{metadata.arn} is suspended.")
 

@@ -1,6 +1,6 @@
-"""Usages and algorithms of each key spec, as one table (kms-developer-guide, "Key spec reference").
+"""The key usages and algorithms of each key spec (AWS KMS Developer Guide, "Key spec reference").
 
-It lacks what the cryptography library does not support: SM2, ML_KEM_512, and prehashed Ed25519.
+The table omits SM2, ML_KEM_512 and prehashed Ed25519, which the cryptography library does not support.
 """
 
 from collections.abc import Mapping
@@ -28,9 +28,8 @@ _ML_KEM: Final[dict[str, tuple[str, ...]]] = {ENCAPSULATE: ("ML_KEM",)}
 UNAVAILABLE: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
     {"ML_KEM_512": (ENCAPSULATE,), "SM2": (ENCRYPT, SIGN, AGREE)}
 )
-"""Specs of the service model that are not supported, with their usages."""
+"""Key specs that the service model has and Keystead does not support, with their usages."""
 NOT_IMPORTED: Final = frozenset(("ML_DSA_44", "ML_DSA_65", "ML_DSA_87", "ML_KEM_768", "ML_KEM_1024"))
-"""Specs that do not allow imported material."""
 
 
 def _nist(bits: int) -> dict[str, tuple[str, ...]]:
@@ -73,7 +72,7 @@ def algorithms(spec: KeySpec, usage: KeyUsageType) -> tuple[str, ...]:
 
 
 def kind(spec: KeySpec) -> Kind:
-    """Return the kind of material of this spec."""
+    """Return whether keys of this spec are symmetric encryption keys, MAC keys or key pairs."""
     if spec == SYMMETRIC:
         return "symmetric"
     return "mac" if spec.startswith("HMAC") else "pair"

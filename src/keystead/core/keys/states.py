@@ -1,6 +1,7 @@
 """Key states, and which of them allow an operation (AWS KMS Developer Guide, "Key states of AWS KMS keys").
 
-The rows of the table of operations say it for each operation. ``docs/reference/key-states.md`` is generated from them.
+Each row in the table of operations names one of the rules defined here. ``docs/reference/key-states.md`` is generated
+from those rows.
 """
 
 from collections.abc import Mapping
@@ -14,11 +15,11 @@ from keystead.core.replication.shared import lacks_pending
 from keystead.errors import ServiceError
 
 Refusals: TypeAlias = Mapping[KeyState, str]
-"""The states in which a key refuses an operation, each with how the error message describes the key."""
+"""The key states that reject an operation, each with the words that describe the key in the error message."""
 
 _DESCRIPTIONS: Final[Refusals] = MappingProxyType(
     {
-        "Enabled": "not pending deletion",  # only CancelKeyDeletion refuses such a key
+        "Enabled": "not pending deletion",  # only CancelKeyDeletion rejects such a key
         "Disabled": "disabled",
         "PendingDeletion": "pending deletion",
         "PendingReplicaDeletion": "pending replica deletion",
@@ -33,21 +34,21 @@ _SWITCHED: Final = frozenset(("Enabled", "Disabled"))
 
 
 def only(*allowed: KeyState) -> Refusals:
-    """Allow an operation in these states alone."""
+    """Return the rule that allows an operation only in these states."""
     return MappingProxyType({state: words for state, words in _DESCRIPTIONS.items() if state not in allowed})
 
 
 ANY: Final = only(*STATES)
 USE: Final = only("Enabled", "Updating")
-"""For operations with key material."""
+"""For operations that use key material."""
 CHANGE: Final = only("Enabled", "Disabled", "PendingImport", "Unavailable", "Creating", "Updating")
-"""For what describes a key: aliases, tags, its description."""
+"""For changes of a key's aliases, tags or description."""
 SWITCH: Final = only("Enabled", "Disabled", "Unavailable")
 """For EnableKey and DisableKey."""
 ROTATION: Final = only("Enabled", "PendingImport", "Unavailable", "Updating")
-"""For automatic rotation. The operations themselves refuse imported keys and those in key stores, which have none."""
+"""For automatic rotation. The handlers themselves reject imported keys and keys in key stores, which have none."""
 SCHEDULE_DELETION: Final[Refusals] = MappingProxyType(
-    # Terraform's provider treats a key as deleted only if a repeated ScheduleKeyDeletion answers "is pending deletion".
+    # Terraform's provider treats a key as deleted only if a repeated ScheduleKeyDeletion returns "is pending deletion".
     {
         **only("Enabled", "Disabled", "PendingImport", "Unavailable", "Creating"),
         "PendingReplicaDeletion": "pending deletion",
@@ -59,9 +60,9 @@ CANCEL_DELETION: Final[Refusals] = MappingProxyType(
 
 
 def admit(metadata: KeyMetadata, refusals: Refusals, now: int, *, connected: bool = True) -> None:
-    """Refuse an operation that the key's state does not allow.
+    """Raise an error if the key's state does not allow the operation.
 
-    A suspended key counts as disabled; ``connected`` is as for ``effective_state``.
+    A suspended key counts as disabled. For ``connected``, see ``get_effective_state``.
 
     Raises:
         ServiceError: DisabledException or KMSInvalidStateException.
@@ -73,7 +74,7 @@ def admit(metadata: KeyMetadata, refusals: Refusals, now: int, *, connected: boo
 
 
 def is_gone(metadata: KeyMetadata, now: int) -> bool:
-    """Whether callers see no such key any more: it is marked for shredding, or its end date has passed."""
+    """Whether the key no longer exists for callers: it is marked for shredding, or its end date has passed."""
     return metadata.shredded > 0 or 0 < end_date(metadata) <= now
 
 
@@ -89,8 +90,8 @@ def is_steady(metadata: KeyMetadata) -> bool:
 def effective_state(metadata: KeyMetadata, now: int, *, connected: bool = True) -> KeyState:
     """Return the key state that callers see.
 
-    ``connected`` is whether the key's custom key store, if it has one, is connected; else the key is unavailable.
-    PendingImport is not stored: it follows from missing or expired material.
+    ``connected`` is false if the key is in a disconnected custom key store, which makes it Unavailable. PendingImport
+    is not stored: it follows from missing or expired material.
     """
     if metadata.state in _SWITCHED:
         if not connected:
@@ -105,9 +106,9 @@ def effective_state(metadata: KeyMetadata, now: int, *, connected: bool = True) 
 
 
 def _steps_down(metadata: KeyMetadata) -> bool:
-    """Whether the key was the primary, and the new primary has not acknowledged its role yet.
+    """Whether the key used to be the primary, and the new primary has not acknowledged the change yet.
 
-    A replica that reports missing pending material is no such key.
+    This is false for a replica that is only reporting missing pending material.
     """
     related = metadata.multi_region
     return (

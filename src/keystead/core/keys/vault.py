@@ -1,6 +1,6 @@
-"""Port to the vault, the part of a security module that holds key material and uses it.
+"""Interface of the vault, the part of a security module that holds and uses key material.
 
-Key material never leaves the vault in clear. Plaintext leaves it only in buffers that the caller wipes.
+Key material never leaves the vault unencrypted. Plaintext leaves it only in buffers that the caller wipes.
 """
 
 from collections.abc import Callable, Mapping
@@ -46,13 +46,16 @@ class ImportToken(msgspec.Struct, frozen=True, gc=False):
 
 
 class Material(msgspec.Struct, frozen=True, gc=False):
-    """Imported or replicated material that fits the key spec. The caller wipes it, and gives it only to the vault."""
+    """Imported or replicated material that is valid for the key spec.
+
+    The caller must wipe it, and may pass it only to the vault.
+    """
 
     secret: Secret
     id: bytes
-    """As ``NewToken.material_id``."""
+    """See ``NewKeyToken.material_id``."""
     public_key: bytes
-    """As ``NewToken.public_key``."""
+    """See ``NewKeyToken.public_key``."""
 
 
 class NewPair(msgspec.Struct, frozen=True, gc=False):
@@ -71,16 +74,16 @@ class SuspendedMaterial(msgspec.Struct, frozen=True, gc=False):
     lock: bytes
     """The key that encrypts the tokens' material, encrypted to that public key."""
     tokens: tuple[TokenChange, ...]
-    """They replace all key tokens of the key."""
+    """These replace all of the key's tokens."""
 
 
 class HandedOver(msgspec.Struct, frozen=True, gc=False):
-    """A key that its owner is to take over."""
+    """The two halves of a key that is being handed over to its owner."""
 
     sealed_key: bytes
-    """For the owner. Useless without the key tokens, as these are without it."""
+    """The owner's half. Neither the sealed key nor the key tokens are of any use without the other."""
     tokens: tuple[TokenChange, ...]
-    """They replace all key tokens of the key, and can repeat the sealed key until it is forgotten."""
+    """These replace all of the key's tokens, and can reproduce the sealed key until the handover is confirmed."""
 
 
 class Handover(Protocol):
@@ -90,13 +93,13 @@ class Handover(Protocol):
         """Seal the material of every version for the owner."""
 
     def repeat(self, key: OpenedKey) -> bytes:
-        """Return the sealed key again, until it is forgotten."""
+        """Return the same sealed key again. This is possible until ``discard_sealed_key`` is called."""
 
     def forget(self, key: OpenedKey) -> tuple[TokenChange, ...]:
-        """Return key tokens that cannot repeat the sealed key."""
+        """Return replacement key tokens that can no longer reproduce the sealed key."""
 
     def take_back(self, key: OpenedKey, sealed_key: bytes) -> tuple[TokenChange, ...]:
-        """Return usable key tokens; raises FormatError, SealError too, if this is not the sealed key."""
+        """Return usable key tokens; raises FormatError or SealError if ``sealed_key`` is not this key's sealed key."""
 
 
 class SealedHead(msgspec.Struct, frozen=True, gc=False):
@@ -107,7 +110,7 @@ class SealedHead(msgspec.Struct, frozen=True, gc=False):
 
 
 class Vault(Protocol):
-    """Encrypts and decrypts with domain keys and customers' keys. It does not authorize."""
+    """Encrypts and decrypts with domain keys and customers' keys. The caller is responsible for authorization."""
 
     @property
     def newest(self) -> DomainKeyId:
@@ -115,22 +118,22 @@ class Vault(Protocol):
 
     @property
     def handover(self) -> Handover:
-        """Hands keys over to their owners."""
+        """The part of the vault that hands keys over to their owners."""
 
     def encryptor(self, key: OpenedKey, encryption_context: Mapping[str, str]) -> Callable[[Buffer], bytes]:
-        """Return a function that returns the ciphertext blob of a plaintext, for as many as one request has.
+        """Return a function that encrypts a plaintext to a ciphertext blob, for all plaintexts of one request.
 
-        The blobs are under the key's newest version, and bound to the encryption context.
+        The blobs are encrypted under the key's newest version, and bound to the encryption context.
 
         Raises:
             RecordError: the key token was not supplied, or does not open for this key.
         """
 
     def series(self) -> AbstractContextManager[None]:
-        """Let ciphertexts under the same key version share a message key until the end of the block.
+        """Let ciphertexts under the same key version share a message key until the end of the ``with`` block.
 
-        That is faster, and whoever sees them can tell that they were made together. It ends early if secrets are
-        generated, because a copy of this process would encrypt others under the same nonces.
+        Sharing is faster, but anyone who sees the ciphertexts can tell that they were made together. It ends early if
+        secrets are generated, because a clone of this process would encrypt different secrets under the same nonces.
         """
 
     def decrypt(self, key: OpenedKey, blob: CiphertextBlob, encryption_context: Mapping[str, str]) -> bytearray:
@@ -148,14 +151,14 @@ class Vault(Protocol):
         """Generate material and return its key token.
 
         Raises:
-            ServiceError: ThrottlingException if no RSA key is ready.
+            ServiceError: ThrottlingException if no pregenerated RSA key is available.
         """
 
     def new_wrapping_key(self, metadata: KeyMetadata, claims: ImportClaims) -> WrappingKey:
         """Return a fresh wrapping key, with an import token bound to this key and these claims.
 
         Raises:
-            ServiceError: ThrottlingException if no RSA key is ready.
+            ServiceError: ThrottlingException if no pregenerated RSA key is available.
         """
 
     def open_import_token(self, metadata: KeyMetadata, token: bytes) -> ImportToken:
@@ -172,14 +175,14 @@ class Vault(Protocol):
         Raises:
             SealError: it was not wrapped for this token.
             FormatError: not valid material for the key spec.
-            ServiceError: ThrottlingException if another RSA key was checked just before.
+            ServiceError: ThrottlingException if the rate limit for validating RSA keys is exceeded.
         """
 
     def seal_material(self, metadata: KeyMetadata, version: int, material: Material) -> NewToken:
         """Return a key token for existing material."""
 
     def promote(self, key: OpenedKey, version: int) -> TokenChange:
-        """Return the key token that makes the pending material this version.
+        """Return the key token that turns the pending material into this version.
 
         Raises:
             RecordError: the pending key token was not supplied, or does not open for this key.
@@ -199,7 +202,7 @@ class Vault(Protocol):
         Raises:
             FormatError: not a private key, or not the owner's.
             SealError: the lock does not open.
-            ServiceError: ThrottlingException if another RSA key was checked just before.
+            ServiceError: ThrottlingException if the rate limit for validating RSA keys is exceeded.
         """
 
     def reinstate(self, key: OpenedKey, lock_key: Secret) -> tuple[TokenChange, ...]:
@@ -211,7 +214,7 @@ class Vault(Protocol):
         """
 
     def new_pair(self, spec: DataKeyPairSpec) -> NewPair:
-        """Generate a data key pair; raises ServiceError, ThrottlingException, if no RSA key is ready."""
+        """Generate a data key pair; raises ThrottlingException if no pregenerated RSA key is available."""
 
     def compute_mac(self, key: OpenedKey, algorithm: str, message: Buffer) -> bytes:
         """Return the MAC of the message under an HMAC key."""
@@ -244,7 +247,7 @@ class Vault(Protocol):
         """Raise NeedsHigherLevel or NotReady unless records of this format level may be written."""
 
     def open_head(self, sealed: bytes) -> bytes:
-        """Return the metadata in a head; raises RecordError if this domain did not seal it."""
+        """Decrypt sealed key metadata; raises RecordError if this domain did not seal it."""
 
     def seal_head(self, written: bytes) -> SealedHead:
         """Seal encoded metadata under the newest domain key."""

@@ -14,25 +14,25 @@ from keystead.primitives.digest import sha256
 
 
 def schedule_rotation(period: int, now: int) -> dict[str, Any]:
-    """Return the field changes that enable automatic rotation every ``period`` days from now."""
+    """Return the metadata changes that enable automatic rotation every ``period`` days from now."""
     return {"rotation_period": period, "rotation_due": now + period * DAY}
 
 
 def require_rotation_due(metadata: KeyMetadata, now: int) -> None:
     """Raise RotationNotDue unless an automatic rotation is due and the key is enabled.
 
-    Of related keys only the primary rotates, and only without pending material.
+    Among related multi-Region keys, only the primary rotates, and only while it has no pending material.
     """
     if not 0 < metadata.rotation_due <= now or effective_state(metadata, now) != "Enabled" or is_gone(metadata, now):
-        raise RotationNotDue("the key is not due to be rotated by this module's clock")
+        raise RotationNotDue("by this module's clock, the key is not due for rotation")
     if metadata.is_replica or metadata.pending is not None:
-        raise RotationNotDue("the key is rotated by its primary, or is being rotated")
+        raise RotationNotDue("the key is a replica, or its rotation is already in progress")
 
 
 def rotate_due_key(vault: Vault, key: OpenedKey, now: int) -> Change:
     """Return the change that rotates a key and schedules the next rotation; raises RotationNotDue.
 
-    Both are one change, so a due date never rotates a key twice.
+    Both happen in one change, so one due date can never rotate a key twice.
     """
     metadata = key.metadata
     require_rotation_due(metadata, now)
@@ -41,7 +41,7 @@ def rotate_due_key(vault: Vault, key: OpenedKey, now: int) -> Change:
 
 
 def _next_day(metadata: KeyMetadata, now: int) -> int:
-    """Return one period after the due date, or after now if that has passed too, as for a key that was disabled."""
+    """Return the due date plus one period; if that has passed too, as for a key that was disabled, count from now."""
     period = metadata.rotation_period * DAY
     unchanged = metadata.rotation_due + period
     return unchanged if unchanged > now else now + period
@@ -50,7 +50,7 @@ def _next_day(metadata: KeyMetadata, now: int) -> int:
 def new_version(
     new: NewToken, now: int, kind: Literal["CREATED", "AUTOMATIC", "ON_DEMAND"], name: str = ""
 ) -> KeyVersion:
-    """Return the version for a new key token, with the name that a caller gives it."""
+    """Build the key version for a new key token. ``name`` is the caller's name for the material, if any."""
     return KeyVersion(
         number=new.change.version,
         material_id=new.material_id,
@@ -65,10 +65,10 @@ def new_version(
 def renew_material(
     vault: Vault, metadata: KeyMetadata, kind: Literal["AUTOMATIC", "ON_DEMAND"], now: int, name: str = ""
 ) -> tuple[TokenChange, dict[str, Any]]:
-    """Return a key token with fresh material, and the field changes for it.
+    """Generate new material, and return its key token and the metadata changes.
 
-    The material becomes the next version at once. For a key with replicas it is pending first, so that every region can
-    decrypt before any encrypts with it.
+    The material becomes the next version immediately. If the key has replicas, it is pending first, so that every
+    region can decrypt with it before any region encrypts with it.
     """
     number = PENDING if metadata.replicas else metadata.newest.number + 1
     new = vault.new_token(metadata, number)
@@ -78,9 +78,9 @@ def renew_material(
 
 
 def promote_pending(vault: Vault, key: OpenedKey, now: int) -> tuple[TokenChange, dict[str, Any]]:
-    """Return the key token and field changes that make pending material the next version.
+    """Return the key token and the metadata changes that turn pending material into the next version.
 
-    Raises RecordError if nothing is pending, or its token was not supplied.
+    Raises RecordError if no material is pending, or its token was not supplied.
     """
     metadata = key.metadata
     if metadata.pending is None:

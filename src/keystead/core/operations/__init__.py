@@ -1,6 +1,7 @@
-"""The operations of the service. ``table`` has one row for each; the handler of a row is a pure function.
+"""The operations of the KMS API. ``table`` has one row for each, and each row's handler is a pure function.
 
-A front end calls ``Operation.lookup`` to learn which records a request needs. A security module calls ``perform``: it
-verifies those records against the signed request, authorizes the caller, checks the key state and runs the handler.
-Handlers get clock, randomness and keys through ``context.OperationContext`` and never see key material.
+A front end calls ``Operation.lookup`` to learn which records a request needs. A security module calls
+``perform_operation``, which verifies those records against the signed request, authorizes the caller, checks the key
+state and runs the handler. Handlers get the time, randomness and key operations through ``context.OperationContext``,
+and never see key material.
 """

@@ -1,7 +1,8 @@
 """A cache of allowed requests.
 
 A decision depends on the authorization request and on the condition keys that policies read, such as the encryption
-context or the source IP address. A request that is equal in all of these gets the same decision without evaluation.
+context or the source IP address. A request that is equal in all of these is allowed without evaluation. The key's
+sealed metadata is part of the cache key, so an entry does not apply once the policy, grants or state change.
 """
 
 from collections import OrderedDict
@@ -20,15 +21,15 @@ _VALUES_OVERHEAD: Final = 256
 
 
 class SizeLimitedCache(Generic[T]):
-    """A FIFO cache with a limit in bytes.
+    """A FIFO cache with a size limit in bytes.
 
-    Uses an ordered dictionary: to find its first entry a plain one scans over all deleted ones.
+    It uses an OrderedDict, because a plain dict has to scan over all deleted entries to find its first one.
     """
 
     __slots__ = ("_limit", "_values", "cached_bytes")
 
     def __init__(self, limit: int) -> None:
-        """Take the limit in bytes."""
+        """Create an empty cache that holds at most ``limit`` bytes."""
         self._limit = limit
         self._values: OrderedDict[Hashable, tuple[T, int]] = OrderedDict()
         self.cached_bytes = 0
@@ -50,11 +51,11 @@ class SizeLimitedCache(Generic[T]):
 
 
 class AuthorizationCache:
-    """Requests that one authorizer allowed, within a size limit."""
+    """The requests that one authorizer has allowed, up to a size limit."""
 
     def __init__(self, limit: int) -> None:
-        """Take the limit in bytes for condition values; authorization requests get three times as much."""
-        # The size of the module's record cache, because the entries refer to records.
+        """Allow ``limit`` bytes for condition values, and three times as much for authorization requests."""
+        # As large as the module's record cache, because the entries refer to records.
         self._requests: SizeLimitedCache[_ConditionKeysRead] = SizeLimitedCache(3 * limit)
         self._allowed: SizeLimitedCache[bool] = SizeLimitedCache(limit)
 
@@ -87,7 +88,7 @@ class AuthorizationCache:
 
 
 class _ConditionKeysRead:
-    """The condition keys that decisions on one authorization request depend on, by permission."""
+    """For each required permission, the condition keys that decisions on one authorization request depend on."""
 
     __slots__ = ("any_read", "names")
 

@@ -1,4 +1,4 @@
-"""The authorizer: evaluates each permission that an operation requires with ``core.policy``."""
+"""The authorizer, which uses ``core.policy`` to evaluate each permission that an operation requires."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, TypeVar
@@ -27,14 +27,14 @@ from keystead.identifiers import AccountId
 T = TypeVar("T")
 
 CACHE_SIZE: Final = 2 * 1024 * 1024
-"""Cache size in bytes, for each of: key policies, attached policies, grants, and authorizations."""
+"""Size of each cache: key policies, attached policies, grants and authorizations."""
 
 
 class PolicyAuthorizer:
     """The production ``Authorizer``. It caches compiled policies by the digests in key metadata."""
 
     def __init__(self, limit: int = CACHE_SIZE, throttle: EvaluationThrottle | None = None) -> None:
-        """Take the size of each cache in bytes, and a throttle to share with others."""
+        """Create caches of ``limit`` bytes each. ``throttle`` can be shared with other authorizers."""
         self._policies: SizeLimitedCache[CompiledPolicy] = SizeLimitedCache(limit)
         self._attached: SizeLimitedCache[CompiledPolicy] = SizeLimitedCache(limit)
         self._grants: SizeLimitedCache[GrantIndex] = SizeLimitedCache(limit)
@@ -49,10 +49,12 @@ class PolicyAuthorizer:
         )
 
     def authorize(self, context: OperationContext, access: ResourceAccess) -> RequestContext | None:
-        """Return the request context with the condition keys that were read; None if grant constraints mattered.
+        """Authorize one access, and return the request context that records which condition keys were read.
+
+        Returns None if the decision depended on grant constraints, and so must not be cached.
 
         Raises:
-            ServiceError: AccessDeniedException if the caller has no permission.
+            ServiceError: AccessDeniedException if the caller does not have the permission.
             RecordError: a stored policy is malformed.
         """
         key, caller = access.key, _caller(context)
@@ -84,11 +86,11 @@ class PolicyAuthorizer:
         )
 
     def cache_allowed(self, authorization: AuthorizationRequest, request_context: Sequence[RequestContext]) -> None:
-        """Cache that this request was allowed, given the condition keys that were read, by permission."""
+        """Cache an allowed request, with the condition keys that were read for each permission."""
         self._authorization_cache.add(authorization, request_context)
 
     def charge(self, context: OperationContext, steps: int) -> None:
-        """Charge steps to the caller's account; ThrottlingException if it has used too many."""
+        """Charge steps to the caller's account; raises ThrottlingException if it is over its rate."""
         self._throttled(context, lambda budget: budget.spend(steps))
 
     def admit_retirement(
@@ -103,7 +105,7 @@ class PolicyAuthorizer:
     def admit_policy(
         self, context: OperationContext, access: ResourceAccess, policy: str, *, bypass_lockout_check: bool
     ) -> AdmittedPolicy:
-        """Return a new key policy in the form in which it is stored.
+        """Validate a new key policy, and return it in its stored form.
 
         Raises:
             ServiceError: LimitExceededException if it is too long; MalformedPolicyDocumentException if it is invalid,
@@ -164,7 +166,7 @@ class PolicyAuthorizer:
         return cached
 
     def _read(self, written: str | bytes, kind: PolicyKind, context: OperationContext) -> CompiledPolicy | None:
-        """Return the compiled policy, None if it is malformed; ThrottlingException if the account must wait."""
+        """Return the compiled policy, or None if it is malformed; may raise ThrottlingException."""
         try:
             return self._throttled(context, lambda budget: compile_policy(parse(written, kind, budget)))
         except ServiceError as error:
@@ -206,7 +208,8 @@ def _request_context(context: OperationContext, access: ResourceAccess, caller: 
         lambda: of_time(context.now),
         access.conditions,
         lambda: of_recipient(context.recipient) | of_key(access.key),
-        lambda: context.claims.stated_conditions,  # last, so that none of these override the values above
+        # Last, so that a process that supplies condition values cannot override those that the module has verified.
+        lambda: context.claims.stated_conditions,
     )
 
 

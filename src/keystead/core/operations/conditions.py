@@ -35,14 +35,14 @@ _Request_co = TypeVar("_Request_co", covariant=True)
 
 
 class ConditionInputs(Struct, Generic[_Request_co], frozen=True, gc=False):
-    """What an operation's own condition keys follow from."""
+    """The inputs from which an operation's own condition keys are computed."""
 
     claims: Claims
     request: _Request_co
     keys: tuple[OpenedKey, ...]
     """All keys that the request needs."""
     place: int | None
-    """Index of the key that the permission is on; None if it is on none."""
+    """The index of the key that the permission is for; None if it is not for a key."""
 
 
 ConditionsOf: TypeAlias = Callable[[ConditionInputs[Any]], ConditionKeys]
@@ -55,7 +55,7 @@ def truth(value: bool | None) -> str:  # noqa: FBT001, the value itself
 
 
 def _of_attributes(spec: str, usage: str, origin: str, multi_region: str) -> ConditionKeys:
-    """``multi_region`` is the type of a multi-Region key, else empty."""
+    """Return the condition keys for these attributes. ``multi_region`` is PRIMARY, REPLICA or empty."""
     values: ConditionKeys = {
         "kms:keyspec": spec,
         "kms:keyusage": usage,
@@ -68,20 +68,20 @@ def _of_attributes(spec: str, usage: str, origin: str, multi_region: str) -> Con
 
 
 def of_attributes(metadata: KeyMetadata) -> ConditionKeys:
-    """Return the condition keys of what a key is made with and keeps."""
+    """Return the condition keys for a key's spec, usage, origin and multi-Region type."""
     related = "" if metadata.multi_region is None else "REPLICA" if metadata.is_replica else "PRIMARY"
     return _of_attributes(metadata.spec, metadata.usage, metadata.origin, related)
 
 
 def of_new_attributes(request: shapes.CreateKeyRequest) -> ConditionKeys:
-    """Return the condition keys that ``of_attributes`` returns for the key that the request makes."""
+    """Return the attribute condition keys of the key that a CreateKey request would create."""
     spec = request.key_spec or request.customer_master_key_spec or SYMMETRIC
     usage, origin = request.key_usage or "ENCRYPT_DECRYPT", request.origin or "AWS_KMS"
     return _of_attributes(spec, usage, origin, "PRIMARY" if request.multi_region else "")
 
 
 def of_key(key: OpenedKey | None) -> ConditionKeys:
-    """Return the condition keys of the key itself."""
+    """Return the condition keys that describe the key: its account, attributes, aliases and tags."""
     if key is None:
         return {}
     metadata = key.metadata
@@ -92,7 +92,7 @@ def of_key(key: OpenedKey | None) -> ConditionKeys:
 
 
 def of_domain(domain: DomainState) -> ConditionKeys:
-    """Return what the domain demands of its modules and operators. Nothing counts as an absent key."""
+    """Return the attributes that the domain requires of modules and operators. An empty list is an absent key."""
     placement = domain.placement
     return {"keystead:moduleattributes": placement.of_modules, "keystead:operatorattributes": placement.of_operators}
 
@@ -254,7 +254,7 @@ def of_grants(_inputs: ConditionInputs[Any]) -> ConditionKeys:
 
 
 def not_for_aws_service() -> ConditionKeys:
-    """Return that no AWS service acts on behalf of the caller: there are none here."""
+    """Return ``kms:GrantIsForAWSResource``, which is always false because no AWS service calls Keystead."""
     return {"kms:grantisforawsresource": truth(value=False)}
 
 
@@ -282,7 +282,7 @@ def of_deletion(inputs: ConditionInputs[shapes.ScheduleKeyDeletionRequest]) -> C
 
 
 def of_disabling(inputs: ConditionInputs[Any]) -> ConditionKeys:
-    """Return the whole days since the key was last used, or created if it never was."""
+    """Return ``kms:TrailingDaysWithoutKeyUsage``: whole days since the key's last use, or its creation if unused."""
     (key,) = inputs.keys
     idle = inputs.claims.issued - (key.metadata.used or key.metadata.created)
     return {"kms:trailingdayswithoutkeyusage": str(max(0, idle // DAY))}
@@ -307,7 +307,7 @@ def of_import(inputs: ConditionInputs[shapes.ImportKeyMaterialRequest]) -> Condi
 
 
 def of_suspension(inputs: ConditionInputs[SuspendKeyRequest]) -> ConditionKeys:
-    """Return the digest of the public key that the key is suspended to."""
+    """Return ``keystead:PublicKeyDigest``, the digest of the public key in a SuspendKey request."""
     return {"keystead:publickeydigest": sha256(inputs.request.public_key).hex()}
 
 

@@ -1,6 +1,6 @@
-"""What a handler receives besides request and keys, ``OperationContext``, and what it returns, ``OperationResult``.
+"""The context that an operation's handler receives (``OperationContext``), and its result (``OperationResult``).
 
-``key_change`` records the proof of the request in the changed key's metadata, which prevents replay.
+``build_key_change`` records the proof of the request in the changed key's metadata, which prevents replay.
 """
 
 from collections.abc import Callable, Hashable, Mapping, Sequence
@@ -32,13 +32,13 @@ from keystead.identifiers import AccountId, AliasName, KeyId, Region
 PermitEvents: TypeAlias = Callable[[EventPage, int], bytes]
 """Returns a module's permit to read a page of events until a time, in milliseconds since the Unix epoch."""
 ConstraintInputs: TypeAlias = tuple[Mapping[str, str], NewGrant | None]
-"""What grant constraints are compared with: the encryption context and, for ``kms:CreateGrant``, the new grant."""
+"""The values that grant constraints test: the encryption context and, for ``kms:CreateGrant``, the new grant."""
 MOST_RECENT: Final = 256
-"""Limit of changes to one key within the lifetime of a proof."""
+"""Limit on the changes to one key within the lifetime of a proof."""
 MOST_REVOKED: Final = 384
-"""The limit for RevokeGrant. It is higher, so that nobody can block it by creating grants."""
+"""A higher limit for RevokeGrant, so that an attacker cannot block it by creating grants."""
 MOST_CLOSED: Final = 512
-"""The limit for operations that restrict use of the key. Callers with fewer permissions cannot block them."""
+"""The highest limit, for operations that restrict a key, so that less privileged callers cannot block them."""
 _OWN_CLOSING: Final = (END_KEY_MATERIAL, HAND_OVER_KEY, SHRED_KEY, SUSPEND_KEY)
 _MOST: Final = {"RevokeGrant": MOST_REVOKED} | dict.fromkeys(
     ("DeleteImportedKeyMaterial", "DisableKey", "PutKeyPolicy", "ScheduleKeyDeletion", *_OWN_CLOSING),
@@ -58,14 +58,14 @@ class ResourceAccess(msgspec.Struct, frozen=True, gc=False):
     conditions: Callable[[], Mapping[str, Values]] = dict
     """Returns the operation's condition keys. Called only if a policy reads one."""
     constraint_inputs: Callable[[], ConstraintInputs] = lambda: ({}, None)
-    """Called only if the key has grants that depend on it."""
+    """Returns the values that grant constraints test. Called only if the key has grants that depend on them."""
 
 
 class AuthorizationRequest(msgspec.Struct, frozen=True, gc=False):
-    """A request as the authorizer sees it, without its condition keys. Equal ones get equal decisions."""
+    """The cache key of an authorization: every input to the decision except the condition keys."""
 
     operation: Hashable
-    """The row of the table, not its name: two rows may share a name."""
+    """The row in the table of operations rather than its name, because two rows may share a name."""
     lookup: Lookup
     keys: tuple[OpenedKey, ...]
     permissions: RequiredPermissions
@@ -80,19 +80,21 @@ class AdmittedPolicy(msgspec.Struct, frozen=True, gc=False):
     """A valid new key policy."""
 
     text: str
-    """As it is stored: with unique ids in place of ARNs."""
+    """The policy as it is stored, with unique ids in place of ARNs."""
     signers: tuple[bytes, ...] = ()
-    """What its conditions on ``keystead:SignedWith`` name."""
+    """The public key digests in its ``keystead:SignedWith`` conditions."""
 
 
 class Authorizer(Protocol):
     """Authorizes requests by policies and grants. Denies by default."""
 
     def authorize(self, context: "OperationContext", access: ResourceAccess) -> RequestContext | None:
-        """Return the request context with the condition keys that were read; None if grant constraints mattered.
+        """Authorize one access, and return the request context that records which condition keys were read.
+
+        Returns None if the decision depended on grant constraints, and so must not be cached.
 
         Raises:
-            ServiceError: AccessDeniedException if the caller has no permission.
+            ServiceError: AccessDeniedException if the caller does not have the permission.
             RecordError: a stored policy is malformed.
         """
 
@@ -109,7 +111,7 @@ class Authorizer(Protocol):
         """
 
     def cache_allowed(self, authorization: AuthorizationRequest, request_context: Sequence[RequestContext]) -> None:
-        """Cache that this request was allowed, given the condition keys that were read, by permission."""
+        """Cache an allowed request, with the condition keys that were read for each permission."""
 
     def charge(self, context: "OperationContext", steps: int) -> None:
         """Charge steps of expensive work to the caller's account, like policy evaluation.
@@ -121,12 +123,12 @@ class Authorizer(Protocol):
     def admit_retirement(
         self, context: "OperationContext", access: ResourceAccess, grant: Grant, issuer: AccountId
     ) -> None:
-        """Raise AccessDeniedException unless the caller may retire this grant, issued by that account."""
+        """Raise AccessDeniedException unless the caller may retire this grant, which the account ``issuer`` created."""
 
     def admit_policy(
         self, context: "OperationContext", access: ResourceAccess, policy: str, *, bypass_lockout_check: bool
     ) -> AdmittedPolicy:
-        """Return a new key policy in the form in which it is stored.
+        """Validate a new key policy, and return it in its stored form.
 
         Raises:
             ServiceError: LimitExceededException if it is too long; MalformedPolicyDocumentException if it is invalid,
@@ -135,22 +137,22 @@ class Authorizer(Protocol):
 
 
 class BatchPart(msgspec.Struct, frozen=True, gc=False):
-    """The part of a batch that a module works on before it serves others again."""
+    """The slice of a batch that a module processes before it yields to other requests."""
 
     begin: int = 0
-    """Number of the items that are done already."""
+    """The number of items that earlier parts have processed."""
     is_over: Callable[[float], bool] = lambda _: False
-    """Whether the time for this part is up, or this many times as much."""
+    """Returns whether the time for this part, multiplied by the argument, has run out."""
 
 
 WHOLE: Final = BatchPart()
 
 
 class KeyUse(msgspec.Struct, frozen=True, gc=False):
-    """What the audit trail records of the items in a batch that use the same keys."""
+    """The audit information for those items of a batch that use the same keys."""
 
     keys: tuple[OpenedKey, ...]
-    """Empty if there are no such keys."""
+    """Empty if the items' keys do not exist."""
     contexts: tuple[Mapping[str, str], ...]
     """The encryption context of each item."""
     code: str
@@ -165,16 +167,16 @@ class OperationContext(msgspec.Struct, frozen=True, gc=False):
     vault: Vault
     authorizer: Authorizer
     domain: DomainState
-    """The installed domain. The progress of shredding and suspension follows from it."""
+    """The installed domain state, from which the progress of shredding and suspension is computed."""
     replication: Replication
     names: tuple[AliasName, ...] = ()
     """The alias names of a page of aliases, in the order of its keys."""
     attestation: Attestation = NoTrustedRoots()
     recipient: AttestedRecipient | None = None
-    """The attested recipient of the answer's secret; None if it goes to the caller."""
+    """The attested recipient of the secret in the response; None if the secret goes to the caller."""
     key_stores: KeyStores = NoKeyStores()
     answers: tuple[bytes, ...] = ()
-    """Answers of custom key stores to requests that a module made for this request."""
+    """The responses of custom key stores to the key store requests that a module made for this request."""
     replication_message: bytes = b""
     """The other region's message about this request; empty in the first round."""
     part: BatchPart = WHOLE
@@ -195,22 +197,22 @@ class OperationResult(msgspec.Struct, frozen=True, gc=False):
     """The result of a successful request."""
 
     answer: Shape | None
-    """None if the operation's answer has no body."""
+    """None if the operation's response has no body."""
     change: Change | None = None
     secrets: tuple[bytearray, ...] = ()
-    """Buffers in the answer. The encoder of the answer wipes them."""
+    """Buffers in the response that hold secrets. They are wiped once the response is encoded."""
     replication_message: bytes = b""
-    """The message to the other region, if that region has to answer."""
+    """The message for the other region, if that region has to continue the operation."""
     uses: tuple[KeyUse, ...] = ()
-    """What became of the items of a batch."""
+    """For a batch, the audit information about its items."""
     old_versions: tuple[tuple[KeyId, int], ...] = ()
-    """Keys with the versions that decrypted something and are not the newest."""
+    """The key id and version number of each superseded version that was used to decrypt."""
     is_unfinished: bool = False
-    """Whether items of the batch are left. The answer has the results of this part."""
+    """Whether items of the batch remain. If so, the response has only the results of this part."""
 
 
 def changed_key(context: OperationContext, change: Change, before: OpenedKey | None = None) -> OpenedKey:
-    """Return the key after a change of it alone; ``before`` is None for a new key."""
+    """Return the opened key that results from a change to exactly one key; ``before`` is None for a new key."""
     (changed,) = change.keys
     if before is None:
         record = KeyRecord(b"", {}, {})
@@ -220,8 +222,8 @@ def changed_key(context: OperationContext, change: Change, before: OpenedKey | N
     return open_record(context.vault.open_head(record.head), record)
 
 
-def key_change(context: OperationContext, key: OpenedKey, **change: Any) -> KeyChange:  # noqa: ANN401, what ``next_state`` takes
-    """Return the change of an existing key; the arguments are those of ``next_state``.
+def key_change(context: OperationContext, key: OpenedKey, **change: Any) -> KeyChange:  # noqa: ANN401, passed on as they are
+    """Return a change to an existing key, with replay protection. ``change`` is passed to ``build_next_state``.
 
     Raises:
         ProofReplayed: the proof was already used to change the key.
@@ -231,9 +233,10 @@ def key_change(context: OperationContext, key: OpenedKey, **change: Any) -> KeyC
 
 
 def signature_remembered(context: OperationContext, key: OpenedKey) -> Change | None:
-    """Return the change that only remembers what a client signed; None without a signature, or if the key knows it.
+    """Return a change that only records a client-signed request; None if it is unsigned or already recorded.
 
-    A request that finds its work done would do it again later, when somebody has undone it.
+    A signed request that has no effect now could otherwise be replayed later, after someone has undone the earlier
+    change.
     """
     signed = context.claims.signed
     if signed is None or any(recent.proof == signed.id for recent in key.metadata.recent):
@@ -242,18 +245,20 @@ def signature_remembered(context: OperationContext, key: OpenedKey) -> Change | 
 
 
 def recent_proofs(context: OperationContext, before: tuple[RecentProof, ...] = ()) -> tuple[RecentProof, ...]:
-    """Return the key's recent proofs with this request's added; raises as ``key_change`` does."""
+    """Return the key's unexpired proofs plus this request's; raises the same errors as ``build_key_change``."""
     live = tuple(recent for recent in before if recent.expires > context.now)
     claims = context.claims
-    # Whoever makes proofs can make another one for the same signed request.
+    # A compromised authentication service could issue a new proof for the same signed request, so record the request.
     signed = claims.signed
     once = RecentProof(claims.id, claims.expires) if signed is None else RecentProof(signed.id, signed.expires)
+    # Stops a front end from replaying a change, such as an EnableKey after the owner has disabled the key.
     if any(recent.proof == once.proof for recent in live):
         if signed is None:
-            raise ProofReplayed("the proof changed this key before")
-        # It may be a new request. After this error clients wait, so that they sign another time.
+            raise ProofReplayed("the proof was already used to change this key")
+        # This may be a legitimate repeat. Clients back off after this error, so their retry has a new signing time.
         raise ServiceError(
-            "ThrottlingException", "The same request, signed in the same second, has changed the key. Sign it again."
+            "ThrottlingException",
+            "An identical request that was signed in the same second has already changed the key. Sign it again.",
         )
     if len(live) >= _MOST.get(context.claims.action, MOST_RECENT):
         raise throttled()

@@ -1,4 +1,4 @@
-"""Grant constraints: reads them from CreateGrant, and returns what other requests are compared with."""
+"""Grant constraints: parses them from CreateGrant, and extracts the values that they test from other requests."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -11,19 +11,19 @@ from keystead.errors import ServiceError
 
 MOST_PAIRS: Final = 8
 LONGEST_PAIR: Final = 384
-"""Maximum characters of each name and value."""
+"""In characters, for each key and each value."""
 NOTHING: Final[Mapping[str, str]] = MappingProxyType({})
 
 
 def encryption_context_of(request: Shape, place: int | None) -> Mapping[str, str]:
-    """Return the encryption context for the key at this index; empty if there is none."""
+    """Return the request's encryption context for the key at this index; empty if there is none."""
     if isinstance(request, ReEncryptRequest):
         return (request.destination_encryption_context if place else request.source_encryption_context) or NOTHING
     return getattr(request, "encryption_context", None) or NOTHING
 
 
 def new_grant_of(request: Shape) -> NewGrant | None:
-    """Return what the new grant of a CreateGrant request would allow; None for other requests."""
+    """Return the operations and constraint that a CreateGrant request asks for; None for other requests."""
     if not isinstance(request, CreateGrantRequest):
         return None
     return NewGrant(frozenset(request.operations), constraint_of(request.constraints))
@@ -49,5 +49,6 @@ def _short(pairs: Mapping[str, str]) -> Mapping[str, str]:
         return pairs
     raise ServiceError(
         "ValidationException",
-        f"A constraint has 1 to {MOST_PAIRS} pairs of at most {LONGEST_PAIR} characters for name and value.",
+        f"A grant constraint must have 1 to {MOST_PAIRS} pairs, "
+        f"with keys and values of at most {LONGEST_PAIR} characters.",
     )

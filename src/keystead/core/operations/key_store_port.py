@@ -1,7 +1,8 @@
-"""The port to custom key stores.
+"""The interface through which operations use custom key stores.
 
-Modules do not connect to key stores. A module that needs one returns a signed key-store request to the front end, which
-submits the customer's request again with the answer. The module then starts over (``spec/key-store-requests.md``).
+Modules do not connect to key stores. A module that needs one returns a signed key store request to the front end. The
+front end delivers it, and submits the customer's request again together with the key store's response. The module then
+starts the operation over (``spec/key-store-requests.md``).
 """
 
 from collections.abc import Callable
@@ -22,7 +23,7 @@ from keystead.errors import ServiceError
 
 
 class KeyStoreAction(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """An action that a key store performs. The actions of one operation differ in task or resource."""
+    """An action for a key store to perform. The actions of one operation differ in task or resource."""
 
     task: Task
     account: str
@@ -30,20 +31,20 @@ class KeyStoreAction(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     key: str = ""
     resource: str = ""
     content: Callable[[], bytes] = bytes
-    """Called only if the request was not sent yet."""
+    """Returns the content of the request. Called only if the request has not been sent yet."""
 
 
 class KeyStoreResult(msgspec.Struct, frozen=True, gc=False):
-    """A completed action."""
+    """The request and response of a completed key store action."""
 
     sent: bytes
     """The content of the request."""
     content: bytes
-    """The answer of the key store."""
+    """The content of the key store's response."""
 
 
 class KeyStoreContext(Protocol):
-    """The verified customer's request that needs a key store."""
+    """The verified customer request for which a key store is needed."""
 
     @property
     def now(self) -> int:
@@ -59,11 +60,11 @@ class KeyStoreContext(Protocol):
 
     @property
     def answers(self) -> tuple[bytes, ...]:
-        """The key-store answers that came with it."""
+        """The key store responses that the front end submitted with the request."""
 
 
 class KeyStores(Protocol):
-    """Sends requests to custom key stores and verifies their answers."""
+    """Sends requests to custom key stores and verifies their responses."""
 
     def response_to(self, context: KeyStoreContext, action: KeyStoreAction) -> KeyStoreResult:
         """Return the key store's response.
@@ -71,15 +72,15 @@ class KeyStores(Protocol):
         Raises:
             KeyStoreRequired: the action must be performed first.
             ServiceError: the key store returned this error.
-            Refusal: an answer that came with the request is not valid for it.
+            Refusal: a response that was submitted with the request is not valid for it.
         """
 
 
 class NoKeyStores:
-    """The key stores of a module without a key store service: none. Keys in one are unavailable."""
+    """The ``KeyStores`` of a module without a key store service. Keys in a key store are unavailable."""
 
     def response_to(self, context: KeyStoreContext, action: KeyStoreAction) -> KeyStoreResult:
-        """Return that no key store is connected, or an empty list; raise ServiceError for everything else."""
+        """Report every key store as disconnected and list none; raise ServiceError for any other action."""
         match action.task:
             case "look":
                 return KeyStoreResult(b"", b"")
@@ -93,7 +94,7 @@ class NoKeyStores:
 
 
 def _without_any(account: str, request: Shape) -> Shape:
-    """Return the answer of an operation on key stores if none exist; raises ServiceError."""
+    """Return the response to a key store operation when no key stores exist; raises ServiceError."""
     match request:
         case DescribeCustomKeyStoresRequest():
             return described({}, account, request)
@@ -101,12 +102,12 @@ def _without_any(account: str, request: Shape) -> Shape:
             external = request.custom_key_store_type == EXTERNAL
             raise ServiceError(
                 "XksProxyUriUnreachableException" if external else "CloudHsmClusterNotFoundException",
-                "Nothing is configured that could stand behind a custom key store (keystead up --key-stores).",
+                "No HSM cluster or external key store proxy is configured for this service (keystead up --key-stores).",
             )
         case _:
             raise not_found(getattr(request, "custom_key_store_id", ""))
 
 
 def key_unavailable(resource: str) -> ServiceError:
-    """Return the error for a key, by ARN, whose key store is disconnected."""
+    """Return the error for a key whose key store is disconnected; ``resource`` is the key's ARN."""
     return ServiceError("KMSInvalidStateException", f"{resource} is unavailable.")

@@ -1,4 +1,4 @@
-"""Custom key stores: the six operations on them, and requests about keys in them."""
+"""The six operations on custom key stores, and key store requests for the keys in them."""
 
 from collections.abc import Callable
 
@@ -16,29 +16,29 @@ from keystead.errors import FormatError
 
 
 def key_request(metadata: KeyMetadata, task: Task, content: Callable[[], bytes] = bytes) -> KeyStoreAction:
-    """Return an action on a key that is in a custom key store."""
+    """Build a key store action on the backing key of a KMS key."""
     place = metadata.outer_store
     if place is None:
-        raise FormatError("the key is in no custom key store")
+        raise FormatError("the key is not in a custom key store")
     return KeyStoreAction(
         task=task, account=metadata.account, store=place.store, key=place.key, resource=metadata.arn, content=content
     )
 
 
 def manage_key_stores(context: OperationContext, request: Shape, _keys: tuple[OpenedKey, ...]) -> OperationResult:
-    """Forward the operation to the key store service and return its answer; FormatError if that is malformed."""
+    """Forward the operation to the key store service; raises FormatError if the response is malformed."""
     action = KeyStoreAction(task="manage", account=context.account, content=lambda: encode(request))
     written = context.key_stores.response_to(context, action).content
     output = MODEL[context.claims.action].output
     try:
         answer: Shape = msgspec.json.decode(written, type=output)
     except msgspec.DecodeError:
-        raise FormatError("not an answer to the operation") from None
+        raise FormatError("the key store service returned a malformed response") from None
     return OperationResult(answer)
 
 
 def is_connected(context: OperationContext, metadata: KeyMetadata) -> bool:
-    """Whether the key's custom key store is connected; true for a key in no key store."""
+    """Whether the key's custom key store is connected; true if the key is not in a key store."""
     return (
         metadata.outer_store is None
         or context.key_stores.response_to(context, key_request(metadata, "look")).content != b""

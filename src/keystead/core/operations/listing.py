@@ -1,6 +1,6 @@
 """ListKeys, ListAliases and ListRetirableGrants, one page at a time.
 
-The repository's indexes only suggest keys. The answers come from records that a module verified.
+The repository's indexes are untrusted, and only suggest keys. Responses are built from records that a module verified.
 """
 
 from typing import Final
@@ -24,12 +24,12 @@ from keystead.identifiers import AccountId, AliasName, KeyId, Region, alias_arn,
 
 OWN: Final = "SELF"
 KEYS: Final = 12
-"""Keys per page, so that their grants fit in one frame."""
+"""Few enough keys that their grants fit in one frame."""
 _NAME: Final = "ListRetirableGrants"
 
 
 def want_keys(request: shapes.ListKeysRequest, account: AccountId, region: Region) -> Keys | KeysPage:
-    """Look up a page of the account's keys; none if the caller asks only for keys shared by others."""
+    """Return the lookup for a page of the account's keys; empty if only keys shared by others are requested."""
     limit = page_limit("ListKeys", request.limit)
     after = read_marker("ListKeys", request.marker)
     if after and not is_key_id(after):
@@ -40,7 +40,7 @@ def want_keys(request: shapes.ListKeysRequest, account: AccountId, region: Regio
 
 
 def want_aliases(request: shapes.ListAliasesRequest, account: AccountId, region: Region) -> Keys | AliasesPage:
-    """Look up one key, or a page of the account's aliases."""
+    """Return the lookup for one key, or for a page of the account's aliases."""
     limit = page_limit("ListAliases", request.limit)
     if request.key_id is not None:
         return Keys((Wanted(key_reference(request.key_id, account, region), "none"),))
@@ -100,7 +100,7 @@ def _entry(metadata: KeyMetadata, alias: KeyAlias) -> shapes.AliasListEntry:
 
 
 def want_retirable(request: shapes.ListRetirableGrantsRequest, _account: AccountId, region: Region) -> RetirablePage:
-    """Look up keys with grants that the principal may retire, from the marker on."""
+    """Return the lookup for keys with grants that the principal may retire, starting at the marker."""
     principal = _principal(request)
     page_limit(_NAME, request.limit)
     start, _ = _position(request)
@@ -108,7 +108,7 @@ def want_retirable(request: shapes.ListRetirableGrantsRequest, _account: Account
 
 
 def of_list_retirable(request: shapes.ListRetirableGrantsRequest) -> RequiredPermissions:
-    """Require the permission on the retiring principal. Identity policies alone can give it."""
+    """Return the required permission, whose resource is the retiring principal. Only identity policies apply."""
     return (RequiredPermission(f"kms:{_NAME}", resource=request.retiring_principal or "*"),)
 
 
@@ -140,7 +140,7 @@ def list_retirable_grants(
 def _grants_by_key(
     context: OperationContext, keys: tuple[OpenedKey, ...]
 ) -> list[tuple[KeyMetadata, tuple[KeyGrant, ...]]]:
-    """Return the grants of keys in order, as many as the account's budget allows; ThrottlingException if none."""
+    """Return the grants of as many keys as the account's budget allows; raises ThrottlingException if none."""
     read: list[tuple[KeyMetadata, tuple[KeyGrant, ...]]] = []
     for key in keys:
         try:
@@ -161,7 +161,7 @@ def _principal(request: shapes.ListRetirableGrantsRequest) -> str:
 
 
 def _require_own(context: OperationContext, principal: str, name: str) -> None:
-    """Raise AccessDeniedException for a principal of another account."""
+    """Raise AccessDeniedException for a principal of another account, whose grants the caller must not see."""
     if context.account not in {name, *name.split(":")[4:5]}:
         raise ServiceError(
             "AccessDeniedException",
@@ -170,7 +170,7 @@ def _require_own(context: OperationContext, principal: str, name: str) -> None:
 
 
 def _position(request: shapes.ListRetirableGrantsRequest) -> tuple[KeyId, str]:
-    """Return the first key of the page, and the last grant of that key that was listed, or an empty text."""
+    """Return the first key of the page, and the id of its last grant that was already listed (or an empty string)."""
     place = read_marker(_NAME, request.marker)
     key_id, _, grant_id = place.partition("/")
     if place and not (is_key_id(key_id) and (is_grant_id(grant_id) or place == f"{key_id}/")):

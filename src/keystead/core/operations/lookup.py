@@ -1,6 +1,7 @@
-"""The records that an operation needs. Front ends fetch them; modules verify what was fetched.
+"""Describes the key records that an operation needs. Front ends fetch them, and modules verify them.
 
-Both run the same pure functions, so a front end gains nothing by sending other records.
+Both compute the lookup from the request with the same pure functions, so a compromised front end gains nothing by
+sending different records.
 """
 
 from typing import Literal, TypeAlias
@@ -18,13 +19,13 @@ Token: TypeAlias = int | Literal["none", "newest", "pending", "all"]
 
 
 class Wanted(msgspec.Struct, frozen=True, gc=False):
-    """The record of one key."""
+    """A lookup of one key's record, with the key tokens to include."""
 
     reference: Reference
     token: Token
 
     def is_met_by(self, record: KeyRecord) -> bool:
-        """Whether the record has the wanted token. If not, a newer copy of the record might."""
+        """Whether the record has the required token. If not, a newer copy of the record might have it."""
         return not isinstance(self.token, int) or self.token in record.tokens
 
     def trimmed(self, record: KeyRecord) -> KeyRecord:
@@ -43,31 +44,32 @@ class Wanted(msgspec.Struct, frozen=True, gc=False):
             case "pending":
                 return {PENDING: tokens[PENDING]} if PENDING in tokens else {}
             case number:
-                held = number if number in tokens else PENDING  # a related key may be ahead by what waits here
+                held = number if number in tokens else PENDING  # still pending here, but in use in another region
                 return {held: tokens[held]} if held in tokens else {}
 
 
 class Keys(msgspec.Struct, frozen=True, gc=False):
-    """The records of these keys, in this order. Empty for operations on no key."""
+    """A lookup of keys that must all exist, in this order. Empty for operations that need no key."""
 
     wanted: tuple[Wanted, ...] = ()
 
     def list_own_first(self, account: str) -> list[tuple[int, Wanted]]:
-        """Return the wanted records with their indexes, in the order in which missing keys must be reported.
+        """Return the lookups with their indexes, in the order in which missing keys must be reported.
 
-        If the account's own keys came last, the error about one of them would reveal that the other key exists.
+        If the account's own keys came last, an error about one of them would reveal that the other account's key
+        exists.
         """
         return sorted(enumerate(self.wanted), key=lambda entry: not is_in_account(entry[1].reference, account))
 
 
 class EachKey(msgspec.Struct, frozen=True, gc=False):
-    """The records of those of these keys that exist, in this order. What names the others fails by itself."""
+    """A lookup that returns those of these keys that exist, in order. Only the items that need a missing key fail."""
 
     wanted: tuple[Wanted, ...]
 
 
 class KeyIfAny(msgspec.Struct, frozen=True, gc=False):
-    """The record of a key in any state, without tokens; no record if there is none of that id or alias."""
+    """A lookup of one key in any state, without tokens. It returns no record if the id or alias does not exist."""
 
     reference: KeyNamed | AliasNamed
 
@@ -75,7 +77,7 @@ class KeyIfAny(msgspec.Struct, frozen=True, gc=False):
 class KeysPage(msgspec.Struct, frozen=True, gc=False):
     """A page of an account's keys: up to ``limit + 1`` records with ids above ``after``, in order of id.
 
-    The extra record tells that there is another page. The records have no tokens and no attachments.
+    The extra record shows that there is another page. The records have no tokens and no attachments.
     """
 
     account: AccountId
@@ -94,21 +96,21 @@ class AliasesPage(msgspec.Struct, frozen=True, gc=False):
 
 
 class SearchedPage(msgspec.Struct, frozen=True, gc=False):
-    """Keys of an account that may have all of these words in their ids, aliases or tags, with ids above ``after``.
+    """A page of an account's keys above ``after`` that may contain all ``words`` in their ids, aliases or tags.
 
-    There are up to ``limit + 1`` records, in order of id, with aliases and tags. Their only name is the id of the last
-    key that was looked at, if others follow it.
+    It has up to ``limit + 1`` records, sorted by id, with aliases and tags. If more keys follow, the list of names that
+    comes with the records holds one entry: the id of the last key that was scanned.
     """
 
     account: AccountId
     region: Region
     after: KeyId
     words: tuple[str, ...]
-    """In lower case, as ``str.casefold`` returns it."""
+    """Case-folded with ``str.casefold``."""
     limit: int
 
     def may_have(self, key_id: KeyId, record: KeyRecord) -> bool:
-        """Whether a record has the words somewhere. Nothing is decoded, so some records do not match after all."""
+        """Whether the record contains all words. Nothing is decoded, so false positives are possible."""
         if not self.words:
             return True
         written = b"".join((record.attachments.get(ALIASES, b""), record.attachments.get(TAGS, b"")))
@@ -117,15 +119,15 @@ class SearchedPage(msgspec.Struct, frozen=True, gc=False):
 
 
 class RetirablePage(msgspec.Struct, frozen=True, gc=False):
-    """Keys with grants that one principal may retire: up to ``limit + 1`` records with ids from ``start`` on, in order.
+    """A page of keys with grants that one principal may retire: up to ``limit + 1`` records from ``start`` on.
 
-    The keys may belong to any account. The records include the grants. The operation reads those itself, so this lookup
-    does not verify that the index was right.
+    The keys are sorted by id, and may belong to any account. The records include the grants. The handler filters the
+    grants itself, so this lookup does not verify that the index was right.
     """
 
     region: Region
     principal: str
-    """As named in the request. Grants, and so the index, may have the unique id instead."""
+    """The principal as the request names it. Grants, and therefore the index, may use its unique id instead."""
     start: KeyId
     limit: int
 
@@ -134,14 +136,17 @@ Lookup: TypeAlias = Keys | EachKey | KeyIfAny | KeysPage | AliasesPage | Retirab
 
 
 def verify_lookup(lookup: Lookup, keys: tuple[OpenedKey, ...], names: tuple[AliasName, ...]) -> None:
-    """Verify that the opened keys are the ones that were looked up.
+    """Verify that the opened keys are the ones that the lookup asks for.
+
+    This stops a front end or the database from substituting another genuine record, such as a key that an attacker
+    controls or a key of another account.
 
     Raises:
         RecordError: a wrong key, a wrong order, or a wrong number of keys.
     """
     if isinstance(lookup, Keys):
         if len(lookup.wanted) != len(keys):
-            raise RecordError("not as many records as the operation needs")
+            raise RecordError("the number of records does not match the number of keys in the request")
         for want, key in zip(lookup.wanted, keys, strict=True):
             verify_reference(want.reference, key)
     elif isinstance(lookup, EachKey):
@@ -177,12 +182,12 @@ def _verify_existing(lookup: EachKey, keys: tuple[OpenedKey, ...]) -> None:
         else:
             has_moved = has_moved or isinstance(want.reference, AliasNamed)
     if key is not None:
-        raise AliasMoved("an alias no longer points to the key") if has_moved else RecordError("the record of no key")
+        raise AliasMoved("an alias no longer points to the key") if has_moved else RecordError("unrequested record")
 
 
 def _verify_aliases(page: AliasesPage, keys: tuple[OpenedKey, ...], names: tuple[AliasName, ...]) -> None:
     if len(names) != len(keys):
-        raise RecordError("not as many names as records")
+        raise RecordError("the number of alias names does not match the number of records")
     _verify_page(page, keys, names)
     for name, key in zip(names, keys, strict=True):
         verify_reference(AliasNamed(page.account, page.region, name), key)
@@ -192,12 +197,13 @@ def _verify_searched(page: SearchedPage, keys: tuple[OpenedKey, ...], names: tup
     order = [key.metadata.key_id for key in keys]
     _verify_page(page, keys, order)
     if len(names) > 1 or any(not is_key_id(name) or name < max([page.after, *order]) for name in names):
-        raise RecordError("the search did not go on from the page before")
+        raise RecordError("the search position does not continue from the previous page")
 
 
 def _verify_page(
     page: KeysPage | AliasesPage | SearchedPage, keys: tuple[OpenedKey, ...], order: list[KeyId] | tuple[AliasName, ...]
 ) -> None:
+    # Stops a front end from using a list operation to read the metadata of another account's keys.
     if any(key.metadata.account != page.account or key.metadata.region != page.region for key in keys):
         raise RecordError("a record of the page belongs to another account or region")
     if len(order) > page.limit + 1 or any(low >= high for low, high in zip((page.after, *order), order, strict=False)):

@@ -1,4 +1,15 @@
-"""``Operation``, a row of the table of operations, and ``perform``, which executes it inside a security module."""
+"""``Operation``, a row in the table of operations, and ``perform_operation``, which runs it in a security module.
+
+Every request passes through ``authorize_request`` before its handler runs:
+
+1. The records from the untrusted front end must be those of the keys that the signed request names.
+2. Keys that have ended, or that the caller must not know about, are reported as missing.
+3. A key with signers requires the request to carry the signature of one of them.
+4. Policies and grants must allow every permission that the operation requires.
+5. The state of each key must allow the operation.
+
+If nothing in these steps depended on time or on a signature, the result is cached for the exact records and caller.
+"""
 
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
@@ -44,7 +55,7 @@ LookupOf: TypeAlias = Callable[[Any, AccountId, Region], Lookup]
 NamedPrincipalsOf: TypeAlias = Callable[[Any], Collection[str]]
 """Returns the principals that a request names in a policy or grant."""
 RenamePrincipals: TypeAlias = Callable[[dict[str, Any], Rename], dict[str, Any]]
-"""Replaces the names of principals in an answer's JSON."""
+"""Replaces the names of principals in the JSON of a response."""
 Handler: TypeAlias = Callable[[OperationContext, Any, tuple[OpenedKey, ...]], OperationResult]
 Repeated: TypeAlias = Callable[[OperationContext, Any, tuple[OpenedKey, ...]], Callable[[Any], OperationResult]]
 """Returns a handler for this request, and for others with the same keys and encryption context."""
@@ -52,14 +63,14 @@ SizeOf: TypeAlias = Callable[[Any], int]
 RegionOf: TypeAlias = Callable[[Any], str]
 """Returns the other region that a request concerns."""
 Effect: TypeAlias = Literal["use", "reading", "change"]
-"""What an operation does: it uses key material, reads what is stored, or changes it."""
+"""Whether an operation uses key material, reads stored data, or changes stored data."""
 
 SERVICE: Final = "kms"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Operation:
-    """One operation of the service."""
+    """One row in the table of operations: how to look up, authorize and handle an operation's requests."""
 
     name: str
     lookup: LookupOf
@@ -67,48 +78,48 @@ class Operation:
     handler: Handler
     effect: Effect
     states: Refusals | None
-    """The key states that refuse it; None if it is on no key, or consists of operations that have their own."""
+    """The key states that reject the operation; None if it has no key, or its steps check their own states."""
     conditions: ConditionsOf = no_conditions
     state_checked: tuple[int, ...] = (0,)
     """Indexes of the keys whose state must allow the operation."""
     cross_account: bool = False
     """Whether it works on a key of another account, if that key's policy allows it."""
     allows_shredded_keys: bool = False
-    """Whether it works on a shredded key. To all other operations such a key does not exist."""
+    """Whether it works on a shredded key. All other operations report such a key as not found."""
     rate: float | None = None
-    """Requests per second of the operation's own quota, which has its name; None if it shares a quota."""
+    """The limit, in requests per second, of the operation's own quota; None if it uses a shared quota."""
     quota: QuotaOf | None = None
     """Returns the shared quota that a request counts against."""
     named_principals: NamedPrincipalsOf = lambda _: ()
-    """Principals that the authentication service must confirm before a module gets the request."""
+    """Returns the principals that the authentication service must confirm before a module gets the request."""
     rename_principals: RenamePrincipals | None = None
-    """Set if the answer contains principals, which are stored by unique id and shown by ARN."""
+    """Set if the response contains principals, which are stored by unique id and shown by ARN."""
     other_region: "OtherRegionPart | None" = None
-    """The part of the other region in a multi-Region operation. The regions alternate until one answers."""
+    """The other region's part in a multi-Region operation. The regions take turns until one returns a response."""
 
     first_action: str = ""
-    """For an operation that consists of others: the action that the first of these needs on the key."""
+    """For a composite operation: the permission that its first step needs on the key."""
 
     is_permit: bool = False
-    """Whether a module's answer only permits the front end to get that for the client elsewhere."""
+    """Whether a module returns only a permit, with which the front end fetches the response elsewhere."""
 
     repeated: Repeated | None = None
-    """Set if there is a faster way than the handler for the items of a batch."""
+    """Builds a faster handler for the items of a batch, if the operation has one."""
 
     creates_named_key: bool = False
-    """Whether it creates a key if a name is free. If another request takes the name first, it is repeated."""
+    """Whether it creates a key if a name is unused. It is retried if another request takes the name first."""
 
     size: SizeOf = lambda _: 1
-    """Returns how many requests of its quota a request counts as."""
+    """Returns the number of quota units that a request uses."""
 
     takes_default_key: bool = field(init=False)
-    """Whether a request that names no key is about the caller's default key."""
+    """Whether a request without a key id uses the caller's default key."""
 
     has_extra_stages: bool = field(init=False)
     """Whether its requests need stages before or after the call to a module."""
 
     def __post_init__(self) -> None:
-        """Compute what is read for every request."""
+        """Precompute the flags that every request reads."""
         object.__setattr__(self, "takes_default_key", self.name in WITH_DEFAULT_KEY)
         has_extra_stages = self.mutates or self.is_permit or self.rename_principals is not None
         object.__setattr__(self, "has_extra_stages", has_extra_stages)
@@ -133,7 +144,7 @@ class Operation:
         return self.name if self.quota is None else self.quota(request)
 
     def with_default_key(self, request: Shape, caller: StandingClaims) -> Shape:
-        """Return the request with the caller's default key, if it names no key and the operation takes that one."""
+        """Fill in the caller's default key, if the request names no key and the operation supports a default."""
         if not (self.takes_default_key and caller.default_key) or getattr(request, "key_id", None) is not None:
             return request
         return structs.replace(request, key_id=caller.default_key)
@@ -160,7 +171,7 @@ class Operation:
 
 @dataclass(frozen=True, slots=True)
 class OtherRegionPart:
-    """What the modules of the other region do in a multi-Region operation."""
+    """The step that the other region's modules perform in a multi-Region operation."""
 
     region: RegionOf
     operation: Operation
@@ -169,9 +180,9 @@ class OtherRegionPart:
 def perform(
     operation: Operation, context: OperationContext, request: Shape, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Perform a verified request on opened keys, and record the use; raises as ``perform_unrecorded`` does.
+    """Authorize and perform a verified request on opened keys, and record the use in their metadata.
 
-    A dry run does all of it and discards the result.
+    A dry run does all the work and discards the result. Raises the same errors as ``perform_unrecorded``.
     """
     result = perform_unrecorded(operation, context, request, keys)
     if getattr(request, "dry_run", None):
@@ -184,11 +195,11 @@ def perform(
 def perform_unrecorded(
     operation: Operation, context: OperationContext, request: Shape, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Perform a verified request on opened keys, if it is permitted.
+    """Authorize and perform a verified request on opened keys, without updating their last use.
 
     Raises:
-        ServiceError: the request fails with this error.
-        RecordError: the records are not those of the requested keys, or are inconsistent.
+        ServiceError: the error to return to the client.
+        RecordError: the records do not belong to the requested keys, or are inconsistent.
         ProofReplayed: the proof was already used for a change.
     """
     return operation.handler(permitted(operation, context, request, keys), request, keys)
@@ -197,10 +208,11 @@ def perform_unrecorded(
 def permitted(
     operation: Operation, context: OperationContext, request: Shape, keys: tuple[OpenedKey, ...]
 ) -> OperationContext:
-    """Return the context for the operation's handler: the only path from a request to its answer and change.
+    """Run all checks on a request, and return the context for its handler. No handler runs without this.
 
-    Verifies that the keys are the requested ones, then authorizes the caller, then checks the key states. In this
-    order, because a caller without permission must not learn the state of a key. Raises as ``perform_unrecorded`` does.
+    The checks verify that the keys are the requested ones, then authorize the caller, then check the key states. The
+    order matters, because a caller without permission must not learn the state of a key. Raises the same errors as
+    ``perform_unrecorded``.
     """
     authorization = _build_authorization_request(operation, context, request, keys)
 
@@ -215,7 +227,7 @@ def permitted(
     if _is_cacheable(request) and context.authorizer.was_allowed(context, authorization, accesses):
         return context
     context = _authorized(operation, context, request, authorization)
-    if operation.mutates and operation.states is not None:  # one that consists of others may change nothing
+    if operation.mutates and operation.states is not None:  # a composite operation may change nothing
         require_signed_after_alias(context, authorization.lookup, keys)
     return context
 
@@ -264,9 +276,9 @@ def _is_cacheable(request: Shape) -> bool:
 def _authorized(
     operation: Operation, context: OperationContext, request: Shape, authorization: AuthorizationRequest
 ) -> OperationContext:
-    """Return the context of a permitted request, with its attested recipient if there is one.
+    """Run all checks, and return the context with the request's attested recipient, if it has one.
 
-    Caches the authorization with the condition keys that policies read.
+    Caches the authorization together with the condition keys that policies read.
     """
     lookup, keys = authorization.lookup, authorization.keys
     verify_lookup(lookup, keys, context.names)
@@ -295,14 +307,14 @@ def _authorized(
 def _changed_or_used(operation: Operation, lookup: Lookup, keys: tuple[OpenedKey, ...]) -> tuple[OpenedKey, ...]:
     """Return the keys whose signers must have signed the request.
 
-    Reading what is stored about a key needs no signature. An operation that consists of others has no ``Keys`` of its
-    own: these judge.
+    Reading a key's stored data needs no signature. A composite operation has no ``RequiredKeys`` of its own; its steps
+    check their keys.
     """
     return keys if operation.effect != "reading" and isinstance(lookup, Keys) else ()
 
 
 def _is_repeatable(metadata: KeyMetadata) -> bool:
-    """Whether another request is judged alike if policies read the same of it: no signature or time matters."""
+    """Whether decisions about this key can be cached, because neither a signature nor the time affects them."""
     return not metadata.signers and is_steady(metadata)
 
 
@@ -326,7 +338,7 @@ def _authorize_all(
 def _require_accessible(
     operation: Operation, context: OperationContext, request: Shape, lookup: Keys, keys: tuple[OpenedKey, ...]
 ) -> None:
-    """Refuse a key that no longer exists, or that belongs to another account unless the operation allows that."""
+    """Report a key as missing if it has ended, or is in another account and the operation does not allow that."""
     if len(keys) > 1:
         # A front end reports a missing key before any check of the other key, so a hidden one must come first too.
         for index, wanted in enumerate(lookup.wanted):
@@ -368,7 +380,7 @@ def _access(
     authorization: AuthorizationRequest,
     permission: RequiredPermission,
 ) -> ResourceAccess:
-    """Return one required permission, with the resource that this request is on."""
+    """Return the action, resource and condition keys to evaluate for one required permission."""
     claims, place = context.claims, permission.key
     key = None if place is None else authorization.keys[place]
     if key is not None:

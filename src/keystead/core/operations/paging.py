@@ -1,8 +1,8 @@
-"""Pagination: page sizes, and markers that tell where the next page begins.
+"""Pagination: page sizes, and the markers that identify where the next page starts.
 
-A marker is opaque to callers: base64url of a version, the operation and a position, in some lists after a checksum.
-Altered markers and those of other operations are refused. The position is the name of an entry, not a count, so that
-pages neither skip nor repeat entries while others are added or removed.
+A marker is opaque to callers: base64url of a version, the operation and a position, in some lists preceded by a
+checksum. Altered markers and markers of other operations are rejected. The position is the name of an entry rather than
+an offset, so that pages neither skip nor repeat entries while other entries are added or removed.
 """
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
@@ -18,11 +18,10 @@ from keystead.primitives.digest import sha256
 T = TypeVar("T")
 
 _OF_IDS: Final = "1"
-"""Version of markers whose positions are ids or names, in lists of a whole account."""
+"""For markers whose positions are ids or names, in lists that cover a whole account."""
 _OF_TEXTS: Final = "2"
-"""Version of markers with a checksum, in lists that belong to one key. Version 0.1.0 counted entries in these."""
+"""For markers with a checksum, in lists that belong to one key. Release 0.1.0 used offsets in these lists."""
 _CHECKSUM: Final = 6
-"""Size in bytes."""
 
 
 class Size(NamedTuple):
@@ -55,20 +54,20 @@ def page_limit(operation: str, limit: int | None) -> int:
 
 
 def write_marker(operation: str, place: str) -> str:
-    """Return the marker of a position in an operation's list, which must be an id or a name that the reader checks.
+    """Return the marker for a position, which must be an id or name that the decoding side validates.
 
-    Front ends and modules of version 0.1.0 read and write the same.
+    Front ends and modules of release 0.1.0 use the same format.
     """
     return _encoded(f"{_OF_IDS}/{operation}/{place}".encode())
 
 
 def read_marker(operation: str, marker: str | None) -> str:
-    """Return the position in a marker, empty without one; InvalidMarkerException if it is not this operation's."""
+    """Return the position in a marker, or an empty string for None; raises InvalidMarkerException if invalid."""
     return _read(operation, marker, _OF_IDS, 0, write_marker)
 
 
 def _write_checked(operation: str, place: str) -> str:
-    """Return the marker of a position that may be any text."""
+    """Return the marker for a position that may be any string."""
     text = f"{_OF_TEXTS}/{operation}/{place}".encode()
     return _encoded(sha256(text)[:_CHECKSUM] + text)
 

@@ -1,4 +1,4 @@
-"""Keystead.DescribePlacement: where the keys of a region are (``spec/placement.md``)."""
+"""Keystead.DescribePlacement: reports where the keys of a region are kept (``spec/placement.md``)."""
 
 from keystead.core.keys.record import OpenedKey
 from keystead.core.operations.context import OperationContext, OperationResult
@@ -8,7 +8,7 @@ from keystead.core.protocols.aws_json import extension
 def describe_placement(
     context: OperationContext, _request: extension.DescribePlacementRequest, _keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Return what the region's domain demands of everybody who has its keys, or decides who gets them."""
+    """Return the attributes that the region's domain requires of its security modules and operators."""
     domain = context.domain
     return OperationResult(
         extension.DescribePlacementResponse(

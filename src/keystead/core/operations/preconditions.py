@@ -79,7 +79,7 @@ def require_no_key_store(metadata: KeyMetadata) -> None:
 
 
 def require_automatic_rotation(metadata: KeyMetadata) -> None:
-    """Raise UnsupportedOperationException unless the key is symmetric and its material was generated here."""
+    """Raise UnsupportedOperationException unless the key is symmetric and a module generated its material."""
     require_rotation(metadata)
     if metadata.origin == EXTERNAL:
         raise _wrong_origin(metadata)
@@ -121,7 +121,7 @@ def dry_run_succeeded() -> ServiceError:
 
 
 def require_in_range(member: str, value: int, least: int, most: int) -> int:
-    """Return the value; ValidationException, worded as AWS KMS does, if it is out of range."""
+    """Return the value if it is in range; otherwise raise ValidationException with the wording of AWS KMS."""
     if value > most:
         bound = f"less than or equal to {most}"
     elif value < least:

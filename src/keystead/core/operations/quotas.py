@@ -1,7 +1,7 @@
 """Quotas of an account in one region: request rates, and the number of keys.
 
-The rates are those of the AWS KMS Developer Guide, "Request quotas"; where a shared quota differs by region, the
-lowest. Most operations have a quota of their own, under their own name; its rate stands in the operation's row.
+The rates come from the AWS KMS Developer Guide, "Request quotas"; where a shared quota differs by region, this is the
+lowest value. Most operations have their own quota, named after the operation, whose rate is in the operation's row.
 """
 
 from collections.abc import Callable, Mapping
@@ -22,12 +22,12 @@ ECC: Final = "CryptographicOperationsEcc"
 ML_DSA: Final = "CryptographicOperationsMlDsa"
 ML_KEM: Final = "CryptographicOperationsMlKem"
 CREATE_KEY: Final = "CreateKey"
-"""Limits new keys, also those that other operations make."""
+"""Limits the rate of new keys, including those that other operations create."""
 KEY_STORE: Final = "CustomKeyStore"
 """Limits the requests to each custom key store, in addition to the account's quotas."""
 
 MOST_KEYS: Final = 100_000
-"""Keys of an account in one region, in any state."""
+"""Per region, counting keys in any state."""
 SHARED: Final[Mapping[str, float]] = MappingProxyType(
     {
         SYMMETRIC: 10_000.0,
@@ -45,9 +45,7 @@ SHARED: Final[Mapping[str, float]] = MappingProxyType(
 )
 """Requests per second, by quota, for the quotas that several operations share."""
 _FAMILIES: Final = (("RSA", RSA), ("ECDSA", ECC), ("ED25519", ECC), ("SM2", ECC), ("ML_DSA", ML_DSA))
-"""Quotas by prefix of the algorithm's name."""
 _ROUNDING: Final = 1e-9
-"""Tolerance for floating-point rounding, in seconds."""
 
 
 def throttled() -> ServiceError:
@@ -59,7 +57,7 @@ def throttled() -> ServiceError:
 
 
 def always(quota: str) -> QuotaOf:
-    """Count every request against one quota."""
+    """Return a selector that counts every request against ``quota``."""
     return lambda _request: quota
 
 
@@ -89,10 +87,11 @@ def by_key_pair_spec(request: Any) -> str:  # noqa: ANN401, a request for a data
 
 
 def spend(due: float, now: float, rate: float) -> float | None:
-    """Return the new state of a quota after one more request, or None if the request exceeds it.
+    """Return the new state of a quota after one more request, or None if the request exceeds the quota.
 
-    The generic cell rate algorithm (ITU-T I.371). ``due`` is the state that the last call returned, 0 at first, in
-    seconds of the same clock as ``now``. Allows bursts of one second's worth of requests, and of at least one request.
+    This is the generic cell rate algorithm (ITU-T I.371). ``due`` is the state that the previous call returned,
+    initially 0, in seconds on the same clock as ``now``. It allows bursts of one second's worth of requests, and at
+    least one request.
     """
     due = max(due, now) + 1 / rate
     return None if due > now + max(1.0, 1 / rate) + _ROUNDING else due

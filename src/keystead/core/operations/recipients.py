@@ -1,4 +1,4 @@
-"""Attested recipients, which receive an answer's secret instead of the caller (``spec/attested-recipients.md``)."""
+"""Attested recipients, which receive a response's secret in place of the caller (``spec/attested-recipients.md``)."""
 
 from collections.abc import Callable, Mapping
 from typing import Protocol
@@ -24,7 +24,7 @@ class Attestation(Protocol):
     """Verifies attestation documents against the configured roots of trust. There are none by default."""
 
     def attested(self, document: bytes, now: int) -> AttestedRecipient:
-        """Return the attested environment.
+        """Verify an attestation document, and return the environment that it describes.
 
         Raises:
             FormatError: the document is malformed, or has no RSA key.
@@ -34,7 +34,7 @@ class Attestation(Protocol):
 
 
 class NoTrustedRoots:
-    """The attestation of a module that has no root of trust."""
+    """The attestation verifier of a module that has no root of trust configured."""
 
     def attested(self, _document: bytes, _now: int) -> AttestedRecipient:
         """Raise UnsupportedOperationException."""
@@ -58,7 +58,7 @@ def measurements(document: Document) -> dict[str, str]:
 
 
 def recipient_of(request: object, attestation: Attestation, now: int) -> AttestedRecipient | None:
-    """Return the attested recipient of a request, or None if it has none.
+    """Verify and return the attested recipient of a request; None if it has none.
 
     Raises:
         ServiceError: ValidationException for an invalid document, or a missing algorithm or document;
@@ -68,7 +68,7 @@ def recipient_of(request: object, attestation: Attestation, now: int) -> Atteste
     if recipient is None:
         return None
     if recipient.key_encryption_algorithm is None or recipient.attestation_document is None:
-        raise ServiceError("ValidationException", "Recipient needs KeyEncryptionAlgorithm and AttestationDocument.")
+        raise ServiceError("ValidationException", "Recipient requires KeyEncryptionAlgorithm and AttestationDocument.")
     try:
         return attestation.attested(recipient.attestation_document, now)
     except (FormatError, SignatureError) as error:

@@ -19,9 +19,8 @@ from keystead.identifiers import AccountId, AliasName, KeyId, Region, alias_arn,
 ALIAS: Final = "alias/"
 KEY: Final = "key/"
 LONGEST_ALIAS: Final = 256
-"""Maximum characters of an alias name, including the prefix."""
+"""In characters, including the prefix."""
 CACHED_REFERENCES: Final = 4096
-"""Number of parsed references to cache."""
 
 
 class KeyNamed(msgspec.Struct, frozen=True, gc=False):
@@ -38,7 +37,7 @@ class KeyNamed(msgspec.Struct, frozen=True, gc=False):
         )
 
     def not_found_error(self, caller: StandingClaims, action: str) -> ServiceError:
-        """Return the error if the key does not exist. For another account it is the same as a denial."""
+        """Return the error for a missing key. For another account's key it looks like a denial, to prevent probing."""
         return self.not_found() if self.account == caller.account else unknown_resource(caller.principal, action)
 
     def names(self, key: OpenedKey) -> bool:
@@ -64,11 +63,11 @@ class AliasNamed(msgspec.Struct, frozen=True, gc=False):
         return ServiceError("NotFoundException", f"Alias {self.arn} is not found.")
 
     def not_found_error(self, caller: StandingClaims, action: str) -> ServiceError:
-        """Return the error if the alias does not exist. For another account it is the same as a denial."""
+        """Return the error for a missing alias. For another account's it looks like a denial, to prevent probing."""
         return self.not_found() if self.account == caller.account else unknown_resource(caller.principal, action)
 
     def names(self, key: OpenedKey) -> bool:
-        """Whether this refers to the key. The key's own aliases decide, not the repository's index."""
+        """Whether this refers to the key. The key's authenticated aliases decide, not the repository's index."""
         metadata = key.metadata
         return (
             metadata.account == self.account
@@ -78,15 +77,15 @@ class AliasNamed(msgspec.Struct, frozen=True, gc=False):
 
 
 class CiphertextNamed(msgspec.Struct, frozen=True, gc=False):
-    """A reference to a key by the id inside a ciphertext, which does not tell the account."""
+    """A reference to a key by the id inside a ciphertext, which does not identify the account."""
 
     region: Region
     key_id: KeyId
     given: KeyNamed | AliasNamed | None = None
-    """The reference in the request, if it has one as well."""
+    """The reference in the request's key id, if it has one too."""
 
     def not_found_error(self, caller: StandingClaims, action: str) -> ServiceError:
-        """Return the error if the key does not exist: the same as a denial by another account's key."""
+        """Return the error for a missing key. It looks like a denial by another account's key, to prevent probing."""
         return unknown_resource(caller.principal, action, CIPHERTEXT)
 
     def names(self, key: OpenedKey) -> bool:
@@ -114,7 +113,7 @@ def alias_of(key: OpenedKey, name: str) -> KeyAlias | None:
 
 
 def existing_alias(key: OpenedKey, name: AliasName) -> KeyAlias:
-    """Return the key's alias of that name; AliasMoved if it has none."""
+    """Return the key's alias with this name; raises AliasMoved if it has none."""
     alias = alias_of(key, name)
     if alias is None:
         raise AliasMoved("the key does not have the alias")
@@ -136,9 +135,9 @@ def key_reference(text: str, account: AccountId, region: Region) -> KeyNamed:
 
 @lru_cache(CACHED_REFERENCES)
 def of_name(text: str) -> str:
-    """Return what AWS KMS takes for this reference in a request for one of Keystead's own operations.
+    """Expand a bare key name to its alias, and return any other key reference unchanged.
 
-    They also take the name under which Keystead.CreateKey made a key, which is its alias without the prefix.
+    Keystead's own operations also accept the name given to Keystead.CreateKey, which is the alias without ``alias/``.
     """
     is_complete = not text or is_key_id(text) or text.startswith(("arn:", ALIAS))
     return text if is_complete else f"{ALIAS}{text}"
@@ -170,13 +169,13 @@ def any_reference(text: str, account: AccountId, region: Region) -> KeyNamed | A
 
 
 def verify_reference(reference: Reference, key: OpenedKey) -> None:
-    """Raise RecordError if the record is not of the referenced key, AliasMoved if the alias no longer points to it."""
+    """Raise RecordError if the record is not the referenced key, or AliasMoved if the alias does not point to it."""
     if not reference.names(key):
         if isinstance(reference, AliasNamed):
             raise AliasMoved("the key does not have the alias")
-        raise RecordError("the record is not of the key that was asked for")
+        raise RecordError("the record does not belong to the requested key")
 
 
 def invalid_key_id(text: str) -> ServiceError:
-    """Return the error for text that is not a reference to a key."""
+    """Return the error for a string that is not a key reference."""
     return ServiceError("NotFoundException", f"Invalid keyId '{text}'")

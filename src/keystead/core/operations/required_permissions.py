@@ -1,4 +1,4 @@
-"""The permissions that each operation requires: an action, and the resource that it is on."""
+"""The permissions that each operation requires. A permission is an action and the resource that it applies to."""
 
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias
@@ -28,12 +28,12 @@ RequiredPermissionsOf: TypeAlias = Callable[[Any], RequiredPermissions]
 
 
 def on_key(operation: str) -> RequiredPermissionsOf:
-    """Require the permission named after the operation, on the only key."""
+    """Require the permission that is named after the operation, on the request's only key."""
     return _always(RequiredPermission(f"kms:{operation}", 0))
 
 
 def without_resource(operation: str) -> RequiredPermissionsOf:
-    """Require the permission named after the operation. Identity policies alone can give it."""
+    """Require the permission that is named after the operation, without a resource. Only identity policies apply."""
     return _always(RequiredPermission(f"kms:{operation}"))
 
 
@@ -42,28 +42,28 @@ def _always(*permissions: RequiredPermission) -> RequiredPermissionsOf:
 
 
 of_shred_key: Final = _always(RequiredPermission("keystead:ShredKey", 0))
-"""A separate permission, which ``kms:*`` does not include (ADR 0012)."""
+"""ShredKey has its own permission, which ``kms:*`` does not include (ADR 0012)."""
 of_suspend_key: Final = _always(RequiredPermission("keystead:SuspendKey", 0))
-"""Separate as well: if the private key is lost, so is the KMS key."""
+"""SuspendKey has its own permission, because the KMS key is lost if the private key is lost."""
 of_reinstate_key: Final = _always(RequiredPermission("keystead:ReinstateKey", 0))
 of_delete_shredding_rule: Final = _always(RequiredPermission("kms:CancelKeyDeletion", 0))
-"""Whoever may cancel a deletion may also cancel a shredding rule."""
+"""Anyone who may cancel a deletion may also delete a shredding rule."""
 of_describe_domain: Final = _always(RequiredPermission(DESCRIBE_DOMAIN))
 of_lookup_events: Final = _always(RequiredPermission("keystead:LookupEvents"))
 of_search_keys: Final = _always(RequiredPermission("keystead:SearchKeys"))
-"""A separate permission, because the answer has what key policies can deny one by one."""
+"""SearchKeys has its own permission, because it returns details that individual key policies could deny."""
 of_parts: Final = _always()
-"""None: the operation consists of others, each of which needs its own permission, or does nothing but judge."""
+"""No permissions: each step of a composite operation needs its own, or the operation only evaluates policies."""
 of_retire_grant: Final = _always()
-"""None: the grant itself says who may retire it."""
+"""No permissions: the grant itself determines who may retire it."""
 of_reencrypt: Final = _always(RequiredPermission("kms:ReEncryptFrom", 0), RequiredPermission("kms:ReEncryptTo", 1))
 
 of_reencrypt_to: Final = _always(RequiredPermission("kms:ReEncryptTo", 1))
-"""Of the second part of ReKey; the first one needs permissions on the other key."""
+"""For the second step of ReKey. The first step checks the permissions on the source key."""
 
 
 def of_create_key(request: shapes.CreateKeyRequest) -> RequiredPermissions:
-    """Creating a key with tags requires ``kms:TagResource`` as well."""
+    """Return ``kms:CreateKey``, and also ``kms:TagResource`` if the request has tags."""
     create = RequiredPermission("kms:CreateKey")
     if not request.tags:
         return (create,)
@@ -72,17 +72,17 @@ def of_create_key(request: shapes.CreateKeyRequest) -> RequiredPermissions:
 
 
 def of_create_alias(request: shapes.CreateAliasRequest) -> RequiredPermissions:
-    """On the alias and its key."""
+    """Return ``kms:CreateAlias`` on the alias and on its key."""
     return _on_alias("kms:CreateAlias", request.alias_name, 1)
 
 
 def of_update_alias(request: shapes.UpdateAliasRequest) -> RequiredPermissions:
-    """On the alias, its current key and its new key."""
+    """Return ``kms:UpdateAlias`` on the alias, on its current key and on its new key."""
     return _on_alias("kms:UpdateAlias", request.alias_name, 2)
 
 
 def of_delete_alias(request: shapes.DeleteAliasRequest) -> RequiredPermissions:
-    """On the alias and its key."""
+    """Return ``kms:DeleteAlias`` on the alias and on its key."""
     return _on_alias("kms:DeleteAlias", request.alias_name, 1)
 
 

@@ -1,6 +1,7 @@
-"""SearchKeys: a page of keys that have certain words in their ids, aliases and tags (``spec/key-search.md``).
+"""SearchKeys: finds keys by words in their ids, aliases and tags (``spec/key-search.md``).
 
-The front end reads many records and leaves out those that cannot match. A module reads the others itself, and decides.
+The front end scans many records and filters out those that cannot match. A module opens the rest, and decides which of
+them match.
 """
 
 from collections.abc import Iterable
@@ -21,11 +22,11 @@ from keystead.identifiers import AccountId, KeyId, Region, is_key_id
 _ARN: Final = "arn:"
 _ALIAS: Final = "alias/"
 _IN_A_STATE: Final = 1_000
-"""Keys that a module reads at once to find those in a certain state, which only it knows."""
+"""The number of keys that a module opens per page to filter by key state, which the front end cannot see."""
 
 
 def want_matching(request: extension.SearchKeysRequest, account: AccountId, region: Region) -> SearchedPage:
-    """Look up keys that may match, from the marker on."""
+    """Return the lookup for keys that may match, starting at the marker."""
     limit = page_limit(extension.SEARCH_KEYS, request.limit)
     after = read_marker(extension.SEARCH_KEYS, request.marker)
     if after and not is_key_id(after):
@@ -48,14 +49,14 @@ def search_keys(
         and request.key_state in {None, described.key_metadata.key_state}
     ]
     shown = found[:limit]
-    # Behind the last record there may be others, of which the front end says up to where it looked.
+    # More keys may follow the last record; `context.names` then holds the last id that the front end scanned.
     places = [shown[-1].key_metadata.key_id] if len(found) > limit else list(context.names)
     marker = write_marker(extension.SEARCH_KEYS, places[0]) if places else None
     return OperationResult(extension.SearchKeysResponse(keys=shown, next_marker=marker, truncated=marker is not None))
 
 
 def _bare(word: str) -> str:
-    """Return what of a word is in a record: people paste ARNs and names of aliases."""
+    """Strip the ARN and ``alias/`` prefixes from a search word, because users paste whole ARNs and alias names."""
     resource = word.partition("/")[2] if word.startswith(_ARN) else word
     return resource.removeprefix(_ALIAS)
 
@@ -71,7 +72,7 @@ def _described(context: OperationContext, key: OpenedKey) -> extension.FoundKey:
 
 
 def _matches(words: Iterable[str], found: extension.FoundKey) -> bool:
-    """Whether each word is in one of the texts."""
+    """Whether each word occurs in the key's id, in one of its aliases or in one of its tags."""
     texts = [
         found.key_metadata.key_id,
         *[name.removeprefix(_ALIAS).casefold() for name in found.aliases],

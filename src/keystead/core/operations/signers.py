@@ -1,6 +1,7 @@
-"""Keys with signers: each request to use or change them needs a signature that the module has verified.
+"""Keys with signers: each request to use or change such a key needs a client signature that the module verified.
 
-The authentication service, policies and grants have no say in it (``spec/signed-requests.md``, section 4).
+Neither the authentication service nor a policy or grant can waive this, so the key stays protected even if the
+authentication service is compromised (``spec/signed-requests.md``, section 4).
 """
 
 from collections.abc import Iterable
@@ -16,25 +17,26 @@ from keystead.errors import ServiceError
 
 
 def require_signature(context: OperationContext, keys: Iterable[OpenedKey]) -> None:
-    """Raise AccessDeniedException unless one of the signers of each key that has some signed the request."""
+    """Raise AccessDeniedException unless, for each key that has signers, one of them signed the request."""
     signed = context.claims.signed
     for key in keys:
         signers = key.metadata.signers
+        # Stops a compromised authentication service, which can forge a proof for any caller, from using the key.
         if signers and (signed is None or signed.signer not in signers):
             is_own = key.metadata.account == context.account
             raise ServiceError(
                 "AccessDeniedException",
                 f"User: {context.claims.principal} is not authorized to perform: {context.claims.action}"
-                f"{f' on resource: {key.metadata.arn}' if is_own else THIS} because the key demands that one of its "
-                "signers signs the request with AWS Signature Version 4A",
+                f"{f' on resource: {key.metadata.arn}' if is_own else THIS} because the key requires one of its "
+                "signers to sign the request with AWS Signature Version 4A",
             )
 
 
 def require_signed_after_alias(context: OperationContext, lookup: Lookup, keys: Iterable[OpenedKey]) -> None:
     """Raise ThrottlingException if a change names a key with signers by an alias that is newer than the signature.
 
-    Only the key that had the alias before remembers the request. Without this check, the same bytes would change each
-    key that gets the alias within the next five minutes.
+    Only the key that the alias pointed to before has recorded the request. Without this check, an attacker could replay
+    the same signed request on every key that gets the alias within the next five minutes.
     """
     signed = context.claims.signed
     if signed is None or not isinstance(lookup, Keys):
@@ -46,15 +48,16 @@ def require_signed_after_alias(context: OperationContext, lookup: Lookup, keys: 
         if signed.signed_at <= existing_alias(key, reference.alias).updated:
             raise ServiceError(
                 "ThrottlingException",
-                f"The request was not signed after {reference.alias} began to point to this key. Sign it again. "
+                f"The request must be signed after {reference.alias} was pointed to this key. Sign it again. "
                 "If this error persists, check the client's clock.",
             )
 
 
 def require_signed_destination(context: OperationContext, source: OpenedKey, destination: OpenedKey, name: str) -> None:
-    """Raise AccessDeniedException if an alias leads data of a key with signers to one that others can use.
+    """Raise AccessDeniedException if data of a key with signers would go, via an alias, to a less protected key.
 
-    The signature covers the ``name`` of the destination. Whoever makes proofs can give an alias to a key of his own.
+    The signature covers only the ``name`` of the destination. A compromised authentication service could point that
+    alias to a key that it controls, and then decrypt the re-encrypted data.
     """
     signers, theirs = source.metadata.signers, destination.metadata.signers
     if not signers or (theirs and set(theirs) <= set(signers)):
@@ -62,16 +65,16 @@ def require_signed_destination(context: OperationContext, source: OpenedKey, des
     if isinstance(any_reference(name, context.account, context.region), AliasNamed):
         raise ServiceError(
             "AccessDeniedException",
-            f"{name} is a key that others can use than the signers of the ciphertext's key. "
-            "If the data is to go there, name that key by its id or ARN.",
+            f"{name} points to a key that is not restricted to the signers of the source key. "
+            "To re-encrypt under a key with different signers or none, name it by ID or ARN, not by alias.",
         )
 
 
 def signers_of_new_key(context: OperationContext, policy: AdmittedPolicy, *, bypass: bool | None) -> tuple[bytes, ...]:
-    """Return the signers of a new key: those in its policy.
+    """Validate and return the signers in the policy of a new key.
 
     Raises MalformedPolicyDocumentException if there are too many, or if none of them signed the request and ``bypass``
-    is not set: a mistyped digest would make a key for nobody.
+    is not set: a mistyped digest would otherwise create a key that nobody can use.
     """
     signers, signed = policy.signers, context.claims.signed
     if len(signers) > MOST_SIGNERS:
@@ -86,6 +89,9 @@ def signers_of_new_key(context: OperationContext, policy: AdmittedPolicy, *, byp
 
 def require_same_signers(policy: AdmittedPolicy, signers: tuple[bytes, ...]) -> None:
     """Raise MalformedPolicyDocumentException unless a policy names exactly the signers that the key has."""
+    # The signers in the metadata never change, so a policy that named others would mislead its readers.
     if policy.signers != signers:
         named = ", ".join(signer.hex() for signer in signers) or "none"
-        raise malformed(f"The values of keystead:SignedWith cannot change after the key was created: {named}.")
+        raise malformed(
+            f"The values of keystead:SignedWith cannot change after a key is created. This key's signers: {named}."
+        )

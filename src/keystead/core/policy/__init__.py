@@ -1,7 +1,7 @@
 """The policy language: key policies, identity policies and grants, and how requests are evaluated against them.
 
-    text ─document→ PolicyDocument ─compiled→ CompiledPolicy ─evaluation→ PolicyDecision ─require→ Allowed
+    text ─parse_policy→ PolicyDocument ─compile_policy→ CompiledPolicy ─evaluate→ PolicyDecision ─require_allowed→ Allow
 
-Specified in ``spec/policy.md``. Every function here is pure. Security modules authorize all operations with it; a key's
-policy and grants come from its sealed record.
+``spec/policy.md`` specifies the language. Every function here is pure. Security modules use this package to authorize
+all operations; a key's policy and grants come from its sealed record.
 """

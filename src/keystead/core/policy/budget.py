@@ -1,4 +1,8 @@
-"""Limits on the cost of policy evaluation, counted in steps (``spec/policy.md``)."""
+"""Limits on the CPU cost of policy evaluation, counted in steps (``spec/policy.md``).
+
+Customers write the policies, and all accounts share the security modules. Without these limits, one account could deny
+service to the others with policies that are expensive to evaluate.
+"""
 
 from collections.abc import Callable
 from typing import Final, TypeVar
@@ -9,16 +13,16 @@ STEPS: Final = 100_000
 """Limit for one decision, or for parsing one policy. A step takes 0.1 to 0.4 µs."""
 T = TypeVar("T")
 CHEAP: Final = 2_000
-"""Steps that are free and always available. Nearly every policy takes fewer."""
+"""Work of up to this many steps is never throttled or charged. Nearly every policy needs fewer."""
 RATE: Final = 1_000
-"""Steps that an account may use per millisecond."""
+"""Sustained rate of steps that one account may use."""
 AHEAD: Final = 250
-"""Milliseconds that an account may exceed the rate by."""
+"""How far an account may get ahead of its sustained rate before it is throttled."""
 _FARTHEST: Final = AHEAD + STEPS // RATE
 
 
 class Budget:
-    """The remaining steps of one decision or parser."""
+    """The steps that remain for one policy decision, or for parsing one policy."""
 
     __slots__ = ("_limit", "left")
 
@@ -32,11 +36,11 @@ class Budget:
         return min(self._limit - self.left, self._limit)
 
     def spend(self, steps: int) -> None:
-        """Charge steps before doing the work.
+        """Charge ``steps`` to the budget; call this before doing the work.
 
         Raises:
-            ServiceError: LimitExceededException if too few are left; ThrottlingException if the budget was reduced
-                because the account is throttled.
+            ServiceError: LimitExceededException if the budget is exhausted; ThrottlingException if it had been
+                reduced because the account is throttled.
         """
         self.left -= steps
         if self.left >= 0:
@@ -44,27 +48,28 @@ class Budget:
         if self._limit < STEPS:
             raise ServiceError(
                 "ThrottlingException",
-                "Your policies, grants and lists of keys kept the service too busy. Use simpler ones, or fewer.",
+                "Your account has exceeded its rate limit for evaluating policies, grants and key lists. "
+                "Retry later, or use fewer or simpler policies and grants.",
             )
         raise ServiceError(
             "LimitExceededException",
-            "The policies that apply to this request take too many steps to evaluate. Use fewer patterns in them.",
+            "The policies that apply to this request take too many steps to evaluate. Use fewer wildcards in them.",
         )
 
 
 class EvaluationThrottle:
-    """Limits how much evaluation each account causes. Each module keeps this in memory for itself."""
+    """A rate limit on policy evaluation for each account. Each module keeps its own counts in memory."""
 
     def __init__(self) -> None:
         self._paid: dict[str, int] = {}
-        """Until when each account has used up its rate, in milliseconds."""
+        """For each account, the time in milliseconds until which its rate is already used up."""
 
     def run(self, account: str, now: int, work: Callable[[Budget], T]) -> T:
-        """Run the work on the account's budget and return its result.
+        """Call ``work`` with a budget, charge the steps it spent to the account, and return its result.
 
         Raises:
-            ServiceError: ThrottlingException if the account is over its rate and the work is not cheap; and
-                whatever the work raises.
+            ServiceError: ThrottlingException if the account is over its rate and the work needs more than
+                ``FREE_STEPS``. Exceptions of ``work`` propagate.
         """
         ahead = self._ahead(account, now)
         budget = Budget(CHEAP) if ahead > AHEAD else Budget()

@@ -1,4 +1,4 @@
-"""Compiled policies: statements as functions, selected by action."""
+"""Compiles policy statements to functions, and selects the statements that apply to an action."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
@@ -18,34 +18,35 @@ from keystead.core.policy.request import EvaluationRequest
 from keystead.core.policy.variables import ConditionTest, safeguard, variables_of
 
 Match: TypeAlias = tuple[PrincipalMatch, MatchedStatement | None]
-"""How closely a policy names the principal, and the statement that does."""
+"""How directly a policy names the principal, and the statement that names it."""
 
 StatementIndex: TypeAlias = Mapping[str, Mapping[str, Sequence["CompiledStatement"]]]
-"""The statements that require a certain value of a condition key, by key and value."""
+"""The statements that require a specific value of a condition key, by condition key and value."""
 
 _NOT: Final = PrincipalMatch.NOT
 _NO_MATCH: Final[Match] = (_NOT, None)
 _MAKING: Final = 8
-"""Steps to compile the pattern of an action."""
+"""Cost of compiling one action pattern."""
 
 
 class CompiledStatement(msgspec.Struct, frozen=True, gc=False):
-    """One statement, compiled to functions."""
+    """One policy statement, compiled to functions."""
 
     source: Statement
     reason: MatchedStatement
     names: Callable[[Principal], PrincipalMatch]
-    """Returns how the statement names a principal. Policies attached to the principal need no name."""
+    """Returns how directly the statement names a principal; always DIRECT for a policy attached to the principal."""
     covers: Callable[[EvaluationRequest, Budget], bool]
-    """Returns whether the statement applies to the resource."""
+    """Returns whether the statement applies to the request's resource."""
     conditions: tuple[ConditionTest, ...]
     required_value: RequiredValue | None
     """A condition value that the request needs for the statement to match, if known."""
 
     def applies(self, request: EvaluationRequest, budget: Budget, above: PrincipalMatch = _NOT) -> PrincipalMatch:
-        """Return how the statement names the caller if it matches the request. The action matched before.
+        """Return how directly the statement names the caller, or NOT if it does not match the request.
 
-        Skips the other tests if the statement names the caller no more closely than ``above``.
+        The action must have been matched already. Resource and conditions are not tested unless the statement names the
+        caller more directly than ``above``.
 
         Raises:
             ServiceError: LimitExceededException if the budget is exhausted.
@@ -68,33 +69,36 @@ class StatementSet:
     fast.
     """
 
-    __slots__ = ("_index", "_indexed", "_others", "_places")
+    __slots__ = ("_index", "_indexed", "_indexed_mask", "_unindexed")
 
     def __init__(self, statements: Iterable[CompiledStatement], index_statements: StatementIndex) -> None:
-        """Take the index of the whole policy, which is shared by all actions to save memory."""
+        """Select from ``index_statements``, the index of the whole policy, which all actions share to save memory."""
         # Unconditional statements first: if one matches, no condition key is read.
         in_order = sorted(statements, key=lambda statement: len(statement.conditions))
-        self._others: Final = tuple(statement for statement in in_order if statement.required_value is None)
+        self._unindexed: Final = tuple(statement for statement in in_order if statement.required_value is None)
         self._indexed: Final = tuple(statement for statement in in_order if statement.required_value is not None)
         # A bit mask, because a set for each action would take far more memory than the policy.
-        self._places: Final = sum(1 << statement.reason.statement for statement in self._indexed)
+        self._indexed_mask: Final = sum(1 << statement.reason.statement for statement in self._indexed)
         self._index: Final = index_statements
 
     def match(self, request: EvaluationRequest, budget: Budget, enough: PrincipalMatch) -> Match:
-        """Return the matching statement that names the caller most closely.
+        """Return the matching statement that names the caller most directly.
 
-        Stops at the first one that names the caller at least as closely as ``enough``.
+        Stops at the first statement that names the caller at least as directly as ``enough``.
 
         Raises:
-            ServiceError: as ``CompiledStatement.applies`` does.
+            ServiceError: LimitExceededException if the budget is exhausted.
         """
-        best = _most_direct(self._others, request, budget, enough, _NO_MATCH) if self._others else _NO_MATCH
+        best = _most_direct(self._unindexed, request, budget, enough, _NO_MATCH) if self._unindexed else _NO_MATCH
         if self._indexed and best[0] < enough and self._could_name(request.principal, best[0]):
             return _most_direct(self._candidates(request), request, budget, enough, best)
         return best
 
     def _could_name(self, caller: Principal, above: PrincipalMatch) -> bool:
-        """Whether a better match is possible. If not, no condition key is read, and the decision stays cacheable."""
+        """Whether an indexed statement names the caller more directly than ``above``.
+
+        If none does, no condition key is read, so the cached decision does not depend on one.
+        """
         return any(statement.names(caller) > above for statement in self._indexed)
 
     def _candidates(self, request: EvaluationRequest) -> Iterable[CompiledStatement]:
@@ -104,10 +108,12 @@ class StatementSet:
             value = context.get(key, ())
             if isinstance(value, str):
                 found += [
-                    statement for statement in by_value.get(value, ()) if self._places >> statement.reason.statement & 1
+                    statement
+                    for statement in by_value.get(value, ())
+                    if self._indexed_mask >> statement.reason.statement & 1
                 ]
             elif value:
-                return self._indexed  # all, because one may match by several values
+                return self._indexed  # a multivalued key can match any of the indexed statements
         return found
 
 
@@ -138,14 +144,14 @@ def index_statements(statements: Iterable[CompiledStatement]) -> StatementIndex:
 
 
 class Selected(msgspec.Struct, frozen=True, gc=False):
-    """The statements of a policy that apply to one action."""
+    """The Deny and Allow statements of a policy that apply to one action."""
 
     denies: StatementSet
     allows: StatementSet
 
 
 class CompiledPolicy:
-    """A policy ready for evaluation. Caches the statements of each action."""
+    """A policy that is ready for evaluation. It caches the statements that apply to each action."""
 
     __slots__ = ("_index", "_selected", "kind", "statements")
 
@@ -156,7 +162,7 @@ class CompiledPolicy:
         self._selected: dict[str, Selected] = {}
 
     def select(self, action: str, budget: Budget) -> Selected:
-        """Return the statements that apply to an action of the service."""
+        """Return the statements that apply to an action, from the cache if possible."""
         found = self._selected.get(action)
         if found is None:
             found = self._selected[action] = self._select(action, budget)
@@ -175,7 +181,7 @@ class CompiledPolicy:
 
 
 def covers_action(statement: Statement, action: str, budget: Budget) -> bool:
-    """Whether the statement's actions include this one, ignoring case."""
+    """Whether the statement's Action or NotAction element covers this action, ignoring case."""
     actions = statement.actions
     if actions is None:
         return False
@@ -185,7 +191,7 @@ def covers_action(statement: Statement, action: str, budget: Budget) -> bool:
 
 
 def allows_by_name(statement: Statement, action: str) -> bool:
-    """Whether the statement allows this action without a wildcard, ignoring case."""
+    """Whether the statement allows this action by its exact name rather than by a wildcard, ignoring case."""
     actions = statement.actions
     if statement.effect is not Effect.ALLOW or actions is None or actions.negated:
         return False

@@ -1,25 +1,25 @@
-"""Condition keys and their values. Names ignore case; ``ignoring_case`` normalizes them."""
+"""Condition keys and their values. Key names are case-insensitive; ``fold_case`` normalizes them."""
 
 from collections import defaultdict
 from collections.abc import Iterable
 from typing import Protocol, TypeAlias
 
 Values: TypeAlias = str | tuple[str, ...]
-"""The value of a condition key; a tuple if the key is multivalued."""
+"""The value of a condition key: a string, or a tuple of strings if the key is multivalued."""
 
 
 class ConditionValues(Protocol):
-    """The values of a request's condition keys. Read one by one, to record what a decision depends on."""
+    """The condition keys of a request. They are read one at a time, to record which ones a decision depends on."""
 
     def get(self, key: str, default: tuple[()], /) -> Values:
-        """Return the value of a key in its ``ignoring_case`` form, or the default."""
+        """Return the value of a case-folded condition key, or ``default`` if the request has none."""
 
 
 def ignoring_case(text: str) -> str:
-    """Normalize text for comparisons that ignore case, by Unicode simple case folding.
+    """Normalize a string for case-insensitive comparison, by Unicode simple case folding.
 
-    Folds each character separately, so that a name folds the same whole and in parts. ``str.lower`` does not: the lower
-    case of a capital sigma depends on the characters around it.
+    Each character is folded separately, so a name folds the same way whole and in parts. ``str.lower`` does not
+    guarantee that: the lower case of a capital sigma depends on the characters around it.
     """
     folded = text.casefold()
     return folded if len(folded) == len(text) else "".join(map(_folded, text))
@@ -31,9 +31,9 @@ def _folded(character: str) -> str:
 
 
 def values_by_key(prefix: str, pairs: Iterable[tuple[str, str]]) -> dict[str, Values]:
-    """Return values by condition key, with this prefix.
+    """Turn name-value pairs, such as tags, into condition keys that start with ``prefix``.
 
-    Names that differ only in case become one key with several values.
+    Names that differ only in case become one multivalued condition key.
     """
     values: defaultdict[str, list[str]] = defaultdict(list)
     for name, value in pairs:

@@ -23,14 +23,14 @@ _QUALIFIERS: Final[dict[str | None, Qualifier]] = {
 }
 _KEY: Final = re.compile(r"[A-Za-z0-9-]{1,64}:[^\x00-\x1f]{1,512}")
 _CLAIM: Final = re.compile(r"[A-Za-z0-9.-]{1,253}(?::[0-9]{1,5})?(?:/[A-Za-z0-9._~/-]{0,255})?:[A-Za-z0-9_./-]{1,128}")
-"""A claim in the tokens of an identity provider: its URL without ``https://``, and the name of the claim."""
+"""A condition key for a token claim: the identity provider's URL without ``https://``, and the claim's name."""
 _ONE_VALUE: Final = ("kms:encryptioncontext:", "aws:requesttag/")
 _FEW: Final = 4
-"""Maximum values of a condition to index its statement by; more would take too much memory."""
+"""A condition with more values is not used to index its statement, because that would take too much memory."""
 
 
 class Number(str):
-    """A JSON number as written."""
+    """A JSON number, kept as the text that the policy contains."""
 
     __slots__ = ()
 
@@ -43,7 +43,7 @@ class Condition(msgspec.Struct, frozen=True, gc=False):
     qualifier: Qualifier
     if_exists: bool
     key: str
-    """As written; ``ignoring_case`` compares it."""
+    """As written in the policy; apply ``fold_case`` before comparing it."""
     values: tuple[str, ...]
 
     def __str__(self) -> str:
@@ -53,9 +53,9 @@ class Condition(msgspec.Struct, frozen=True, gc=False):
 
 
 def conditions(block: object, *, variables: bool, of_providers: bool = False) -> tuple[Condition, ...]:
-    """Return the conditions of a Condition element, all of which must hold.
+    """Parse a Condition element into its conditions, all of which must hold.
 
-    ``of_providers`` says whether they may be about claims of identity providers.
+    ``allow_provider_claims`` permits condition keys that refer to the token claims of identity providers.
 
     Raises:
         ServiceError: MalformedPolicyDocumentException for a condition that is malformed or overly permissive.
@@ -65,7 +65,7 @@ def conditions(block: object, *, variables: bool, of_providers: bool = False) ->
     for written, keys in _object(block).items():
         pairs = _object(keys)
         if not pairs or len(set(map(ignoring_case, pairs))) != len(pairs):
-            raise malformed("An operator in a condition has no condition key, or one twice.")
+            raise malformed("Each condition operator must have at least one condition key, and no duplicate keys.")
         found += [_condition(written, key, values, forms) for key, values in pairs.items()]
     for condition in found:
         condition_test(condition, variables=variables, allow=True)
@@ -74,21 +74,21 @@ def conditions(block: object, *, variables: bool, of_providers: bool = False) ->
 
 def _object(value: object) -> dict[str, object]:
     if not isinstance(value, dict):
-        raise malformed("A condition is no object of operators, with objects of condition keys in them.")
+        raise malformed("Condition must be a JSON object that maps operators to objects of condition keys.")
     return value
 
 
 def _condition(written: str, key: str, values: object, forms: Iterable[re.Pattern[str]]) -> Condition:
     parts = _OPERATOR.fullmatch(written)
     if parts is None or (parts[2] not in OPERATORS and written != "Null"):
-        raise malformed("A condition has an operator that does not exist.")
+        raise malformed("The policy uses an unknown condition operator.")
     if not any(form.fullmatch(key) for form in forms):
-        raise malformed("A condition has a key that is not well formed.")
+        raise malformed("The policy has an invalid condition key. A condition key has the form prefix:Name.")
     qualifier = _QUALIFIERS[parts[1]]
     if qualifier == "ForAllValues" and ignoring_case(key).startswith(_ONE_VALUE):
         raise malformed(
-            "OverlyPermissiveCondition: ForAllValues holds for requests without the encryption context or tag that it "
-            "names, which has one value at most. Remove ForAllValues."
+            "OverlyPermissiveCondition: ForAllValues with a single-valued encryption context key or request tag also "
+            "matches requests that do not have that key or tag. Remove ForAllValues."
         )
     return Condition(parts[2], qualifier, parts[3] is not None, key, _values(values))
 
@@ -96,7 +96,7 @@ def _condition(written: str, key: str, values: object, forms: Iterable[re.Patter
 def _values(written: object) -> tuple[str, ...]:
     values = written if isinstance(written, list) else [written]
     if not values:
-        raise malformed("A condition key has no value.")
+        raise malformed("Each condition key must have at least one value.")
     return tuple(_value(value) for value in values)
 
 
@@ -105,11 +105,11 @@ def _value(value: object) -> str:
         return "true" if value else "false"
     if isinstance(value, str):
         return value
-    raise malformed("A value in a condition is no string, number or truth value.")
+    raise malformed("Condition value must be a string, a number or a boolean.")
 
 
 def condition_test(condition: Condition, *, variables: bool, allow: bool) -> ConditionTest:
-    """Return the test of a condition. ``safeguard`` describes how it treats missing and multiple values."""
+    """Compile a condition to a test. ``build_safeguard`` describes how it treats missing and multiple values."""
     key = ignoring_case(condition.key)
     if condition.operator == "Null":
         return _null(key, condition.values)
@@ -121,14 +121,14 @@ def condition_test(condition: Condition, *, variables: bool, allow: bool) -> Con
 
 
 class RequiredValue(msgspec.Struct, frozen=True, gc=False):
-    """A condition key in its ``ignoring_case`` form, and the values of which a request must have one."""
+    """A case-folded condition key, and the values of which a matching request must have one."""
 
     key: str
     values: tuple[str, ...]
 
 
 def required_value(conditions: Iterable[Condition]) -> RequiredValue | None:
-    """Return a value that the request needs for the conditions to hold, if one of them requires a few fixed ones."""
+    """Return the values that a request needs, if a StringEquals condition requires one of a few fixed values."""
     for condition in conditions:
         by_value = (
             condition.operator == "StringEquals" and condition.qualifier != "ForAllValues" and not condition.if_exists
@@ -141,11 +141,11 @@ def required_value(conditions: Iterable[Condition]) -> RequiredValue | None:
 def _null(key: str, values: Iterable[str]) -> ConditionTest:
     expected = {truth_value(value) for value in values}
     if None in expected:
-        raise malformed("A value in a condition is no truth value.")
+        raise malformed("Condition value must be true or false.")
     return lambda context, _: (context.get(key, ()) == ()) in expected
 
 
-def _single_value_test(key: str, matches: Test, negated: bool, if_exists: bool) -> ConditionTest:  # noqa: FBT001, given by place
+def _single_value_test(key: str, matches: Test, negated: bool, if_exists: bool) -> ConditionTest:  # noqa: FBT001, passed by position
     when_absent = negated or if_exists
 
     def test(context: ConditionValues, budget: Budget) -> bool:
@@ -160,7 +160,7 @@ def _single_value_test(key: str, matches: Test, negated: bool, if_exists: bool) 
     return test
 
 
-def _for_all_test(key: str, matches: Test, negated: bool, _if_exists: bool) -> ConditionTest:  # noqa: FBT001, given by place
+def _for_all_test(key: str, matches: Test, negated: bool, _if_exists: bool) -> ConditionTest:  # noqa: FBT001, passed by position
     def test(context: ConditionValues, budget: Budget) -> bool:
         values = _several(context, key)
         budget.spend(len(values))
@@ -169,7 +169,7 @@ def _for_all_test(key: str, matches: Test, negated: bool, _if_exists: bool) -> C
     return test
 
 
-def _for_any_test(key: str, matches: Test, negated: bool, if_exists: bool) -> ConditionTest:  # noqa: FBT001, given by place
+def _for_any_test(key: str, matches: Test, negated: bool, if_exists: bool) -> ConditionTest:  # noqa: FBT001, passed by position
     def test(context: ConditionValues, budget: Budget) -> bool:
         values = _several(context, key)
         budget.spend(len(values))

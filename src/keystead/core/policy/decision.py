@@ -1,4 +1,4 @@
-"""Policy decisions: allowed, explicit deny or implicit deny, and the reason. ``require`` enforces a decision."""
+"""Policy decisions (allow, explicit deny, implicit deny) and their reasons. ``require_allowed`` enforces one."""
 
 from typing import Final, NoReturn, TypeAlias
 
@@ -10,7 +10,7 @@ from keystead.errors import ServiceError
 
 THIS: Final = " on this resource"
 CIPHERTEXT: Final = " on the resource associated with this ciphertext"
-"""Replaces the ARN of a key that must not be revealed."""
+"""Stands in an error message in place of the ARN of a key that must not be revealed."""
 _UNKNOWN: Final = (
     "because the resource does not exist in this Region, no resource-based policies allow access, "
     "or a resource-based policy explicitly denies access"
@@ -22,7 +22,7 @@ class MatchedStatement(msgspec.Struct, frozen=True, gc=False):
 
     kind: PolicyKind
     statement: int
-    """Its position, from 1."""
+    """The position of the statement in its policy, starting at 1."""
     sid: str | None
 
 
@@ -33,7 +33,7 @@ class MatchedGrant(msgspec.Struct, frozen=True, gc=False):
 
 
 class RootUserAccess(msgspec.Struct, frozen=True, gc=False):
-    """The root user has all permissions of the account."""
+    """The reason for allowing a request of the root user, who has all permissions of the account."""
 
 
 DecisionReason: TypeAlias = MatchedStatement | MatchedGrant | RootUserAccess
@@ -41,14 +41,15 @@ DecisionReason: TypeAlias = MatchedStatement | MatchedGrant | RootUserAccess
 
 class _Decision(msgspec.Struct, frozen=True, gc=False):
     def __bool__(self) -> NoReturn:
-        raise TypeError("a decision has no truth value: use require")
+        # Otherwise `if decision:` would be true for a denial too, and would grant access.
+        raise TypeError("a policy decision cannot be used as a boolean: call require_allowed")
 
 
 class Allowed(_Decision, frozen=True, gc=False):
-    """The request is allowed."""
+    """The decision that the request is allowed."""
 
     reasons: tuple[DecisionReason, ...]
-    """The resource's policy or grant first, then the identity policy if one was needed."""
+    """First the statement or grant on the resource, then the identity policy statement if one was needed."""
 
 
 class ExplicitDeny(_Decision, frozen=True, gc=False):
@@ -61,7 +62,7 @@ class ImplicitDeny(_Decision, frozen=True, gc=False):
     """No statement denies the request, but a required allow is missing."""
 
     missing: PolicyKind
-    """The first kind of policy without a required allow."""
+    """The first kind of policy that had to allow the request and did not."""
 
 
 Denial: TypeAlias = ExplicitDeny | ImplicitDeny
@@ -72,7 +73,7 @@ def require(decision: PolicyDecision, request: EvaluationRequest) -> Allowed:
     """Return the decision if it allows the request.
 
     Raises:
-        ServiceError: AccessDeniedException if it does not, worded as AWS KMS does.
+        ServiceError: AccessDeniedException if it denies the request, with the wording of AWS KMS.
     """
     if isinstance(decision, Allowed):
         return decision
@@ -80,13 +81,14 @@ def require(decision: PolicyDecision, request: EvaluationRequest) -> Allowed:
 
 
 class AccessDenied(ServiceError):
-    """AccessDeniedException with the resource and the reason.
+    """AccessDeniedException, with the resource and the reason in its message.
 
-    Does not reveal whether another account's key exists to callers that its policy does not allow.
+    If the key belongs to another account and its policy does not allow the caller, the message is the same as for a key
+    that does not exist. This stops callers from probing for other accounts' keys.
     """
 
     def __init__(self, decision: Denial, request: EvaluationRequest) -> None:
-        # An explicit deny in the caller's own policies says nothing about what the key's policy allows.
+        # An explicit deny in the caller's own policies does not show that the key policy allows the caller.
         is_stranger = isinstance(decision, ExplicitDeny) or decision.missing is PolicyKind.KEY
         self._request = request
         self._reason = _UNKNOWN if is_stranger and _is_foreign(request) else reason_for_denial(decision, request)
@@ -99,7 +101,7 @@ class AccessDenied(ServiceError):
         return self._reason is _UNKNOWN
 
     def of_ciphertext(self) -> ServiceError:
-        """Return the error for a key named by a ciphertext alone: without its ARN if it is another account's."""
+        """Return the error for a key that only a ciphertext identifies, without the ARN of another account's key."""
         request = self._request
         if not _is_foreign(request):
             return self
@@ -107,7 +109,7 @@ class AccessDenied(ServiceError):
 
 
 def unknown_resource(principal: str, action: str, where: str = THIS) -> ServiceError:
-    """Return the error for another account's key that does not exist: the same as a denial by its policy."""
+    """Return the error for a missing key of another account, which looks like a denial by a key policy."""
     return ServiceError("AccessDeniedException", _message(principal, action, where, _UNKNOWN))
 
 
@@ -120,13 +122,13 @@ def _is_foreign(request: EvaluationRequest) -> bool:
 
 
 def _resource_text(request: EvaluationRequest) -> str:
-    """Return the resource for the message. AWS KMS names none for the tags of a key that does not exist yet."""
+    """Format the resource for a denial message. AWS KMS omits it when tagging a key that does not exist yet."""
     is_new = request.resource.endswith((f":key/{EVERY_KEY}", f":key/{EVERY_MULTI_REGION_KEY}"))
     return "" if is_new else f" on resource: {request.resource}"
 
 
 def reason_for_denial(decision: Denial, request: EvaluationRequest) -> str:
-    """Return the reason, worded as AWS KMS does."""
+    """Return the reason for a denial, with the wording of AWS KMS."""
     if isinstance(decision, ImplicitDeny):
         return f"because no {decision.missing.value} allows the {request.action} action"
     kind = decision.reason.kind

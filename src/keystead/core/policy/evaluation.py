@@ -1,20 +1,17 @@
-"""Evaluation of a request against all policies and grants that apply to it (``spec/policy.md``, Evaluation).
+"""Evaluates a request against all policies and grants that apply to it (``spec/policy.md``, Evaluation).
 
 1. An explicit deny in any policy overrides everything.
+2. For a request on a key, the key policy or a grant must allow it. The key policy can name the caller, the caller's
+   account or everyone.
+3. The caller's identity policies must also allow the request if the key policy names only the account, or if the key
+   belongs to another account.
+4. A permissions boundary and a session policy, if present, must allow the request, unless the key policy names the
+   calling user or session directly. They do not need to allow the storage service to use the account's default key for
+   objects.
+5. The account's service control policies, if present, must always allow the request. An action that concerns the whole
+   service needs a service control policy that allows it by its exact name.
 
-2. On a key, the key policy must allow the request by naming the caller, the caller's account or everyone; or a grant
-must.
-
-3. The caller's identity policies must allow it as well if the key policy names only the account, or if the key belongs
-to another account.
-
-4. A permissions boundary and a session policy, if any, must allow it, unless the key policy names this very principal.
-They need not allow the storage service to use the account's default key for objects.
-
-5. The account's service control policies, if any, must always allow it. What concerns the whole service needs one that
-allows it by name.
-
-Without a key, identity policies alone give the allow.
+For a request that is not on a key, the allow comes from identity policies alone.
 """
 
 from typing import Final, TypeAlias
@@ -48,7 +45,7 @@ IDENTITY_ONLY: Final = frozenset(
 )
 """Actions that key policies do not apply to."""
 DESCRIBE_DOMAIN: Final = "keystead:DescribeDomain"
-"""The action that accounts have only if operators give it to them (ADR 0066)."""
+"""An account has this permission only if the operators grant it explicitly (ADR 0066)."""
 STORAGE_KEY_ALIAS: Final = "alias/aws/s3"
 """The alias of an account's default key for objects."""
 _BUCKET_POLICY_ACTIONS: Final = frozenset({"s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"})
@@ -56,7 +53,7 @@ _BUCKET_POLICY_ACTIONS: Final = frozenset({"s3:GetBucketPolicy", "s3:PutBucketPo
 _NOT, _ACCOUNT, _, _DIRECT = PrincipalMatch  # faster than reading enum members
 _IDENTITY: Final = PolicyKind.IDENTITY
 _ALWAYS: Final = (PolicyKind.ACCOUNT,)
-"""Kinds that apply even if the key policy or a grant names the principal directly."""
+"""Kinds of limiting policy that apply even if the key policy or a grant names the principal directly."""
 _LIMITS: Final = (*_ALWAYS, PolicyKind.BOUNDARY, PolicyKind.SESSION)
 _AS_ROOT: Final = decision.RootUserAccess()
 
@@ -68,13 +65,13 @@ def evaluate(
     grants: tuple[Grant, ...] = (),
     budget: Budget | None = None,
 ) -> decision.PolicyDecision:
-    """Return the decision on the request.
+    """Evaluate a request against the key policy, the caller's policies and the grants, and return the decision.
 
-    ``key_policy`` and ``grants`` are those of the key in ``request.resource``; None and empty if that is no key. A
-    request on a key without its policy is always denied.
+    ``key_policy`` and ``grants`` belong to the key in ``request.resource``; pass None and an empty tuple if the
+    resource is not a key. A request on a key is always denied if the key policy is missing.
 
     Raises:
-        ServiceError: as ``Budget.spend``, if the decision exceeds the budget.
+        ServiceError: an error of ``Budget.spend``, if the evaluation exceeds the budget.
     """
     budget = budget or Budget()
     if request.action in IDENTITY_ONLY:
@@ -86,6 +83,7 @@ def evaluate(
         return decision.ExplicitDeny(denied)
     if on_key is not None:
         return _on_key(request, on_key.allows, identity, grants, budget)
+    # Fail closed: identity policies alone must never grant access to a key whose policy was left out.
     if _is_key(request.resource):
         return decision.ImplicitDeny(PolicyKind.KEY)
     if request.action == DESCRIBE_DOMAIN and not _is_given_to_account(request, identity, budget):
@@ -96,10 +94,9 @@ def evaluate(
 def evaluate_retirement(
     request: EvaluationRequest, named: PrincipalMatch, identity: AttachedPolicies, budget: Budget
 ) -> decision.PolicyDecision:
-    """Return the decision on retiring a grant, given how the grant names the caller. Key policies do not apply.
+    """Decide whether the caller may retire a grant, given how the grant names the caller.
 
-    Raises:
-        ServiceError: as ``evaluate`` does.
+    Key policies do not apply. Raises the same errors as ``evaluate``.
     """
     denied = _denied(request, identity, budget)
     if denied is not None:
@@ -114,12 +111,10 @@ def evaluate_retirement(
 def evaluate_bucket(
     request: EvaluationRequest, bucket_policy: CompiledPolicy | None, identity: AttachedPolicies, budget: Budget
 ) -> decision.PolicyDecision:
-    """Return the decision on a request to the storage service.
+    """Evaluate a request to the storage service, and return the decision.
 
-    Unlike a key, a bucket needs no policy: within its account, identity policies are enough.
-
-    Raises:
-        ServiceError: as ``evaluate`` does.
+    Unlike a key, a bucket needs no policy: within its account, identity policies are enough. Raises the same errors as
+    ``evaluate``.
     """
     is_owners_root = not request.principal.direct and request.principal.account == request.resource_account
     if is_owners_root and request.action in _BUCKET_POLICY_ACTIONS:
@@ -148,7 +143,10 @@ def _is_key(resource: str) -> bool:
 
 
 def _is_given_to_account(request: EvaluationRequest, identity: AttachedPolicies, budget: Budget) -> bool:
-    """Whether a service control policy allows the action by its name. Nearly all of them allow ``*`` first."""
+    """Whether a service control policy allows the action by its exact name.
+
+    Wildcards do not count, because nearly every service control policy starts by allowing ``*``.
+    """
     return any(
         allows_by_name(statement.source, request.action) and statement.applies(request, budget)
         for policy in identity
@@ -190,10 +188,10 @@ def _on_key(
 
 
 def _is_storage_key_use(request: EvaluationRequest) -> bool:
-    """Whether the storage service uses the account's default key for objects, on behalf of the caller.
+    """Whether the storage service is using the account's default key for objects on behalf of the caller.
 
-    The caller's policies have allowed the request for the object by then. On AWS, such a bucket needs no KMS
-    permission.
+    By then, the caller's policies have already allowed the request for the object. On AWS, a bucket with the default
+    key needs no KMS permission either.
     """
     # Reading condition keys makes the module's cached decision depend on them, so a direct request cannot reuse it.
     context = request.context
@@ -245,7 +243,7 @@ def _within(
     reasons: tuple[decision.DecisionReason, ...],
     budget: Budget,
 ) -> decision.PolicyDecision:
-    """Allow the request, unless there are policies of one of these kinds and none of them allows it."""
+    """Allow the request unless, for some kind in ``limits``, the caller has such policies and none allows it."""
     for kind in limits if identity else ():
         for policy in identity:
             if policy.kind is kind:

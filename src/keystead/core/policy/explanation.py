@@ -1,4 +1,7 @@
-"""Explains a policy decision: whether each statement and grant matched, and if not, why."""
+"""Explains a policy decision: whether each statement and grant matched, and if not, why.
+
+The sentences appear in the output of ``keystead policy explain --json``, so programs may depend on their wording.
+"""
 
 import json
 from collections.abc import Iterator
@@ -26,9 +29,9 @@ def explain(
     identity: AttachedPolicies,
     grants: tuple[Grant, ...] = (),
 ) -> tuple[str, ...]:
-    """Return a line for each statement and grant, and the decision as the last one.
+    """Return one line for each statement and grant, followed by a line with the decision.
 
-    Quotes policies as ASCII JSON, so that a policy cannot send control sequences to the terminal.
+    Text from policies is quoted as ASCII JSON, so that a policy cannot send control sequences to the terminal.
     """
     decision = evaluate(request, key_policy, identity, grants)
     return (*_reasons(request, key_policy, identity, grants), _decided(decision, request))

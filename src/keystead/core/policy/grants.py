@@ -1,4 +1,4 @@
-"""Grants: allow operations on one key while their constraints hold (``spec/policy.md``, Grants)."""
+"""Grants, which allow operations on one key while their constraints hold (``spec/policy.md``, Grants)."""
 
 from collections.abc import Mapping
 from typing import Final, Literal
@@ -30,13 +30,12 @@ GRANTABLE: Final = frozenset(
         "VerifyMac",
     }
 )
-"""The operations that a grant can allow."""
 _UNCONSTRAINED: Final = frozenset({"DescribeKey", "RetireGrant"})
 _PREFIX: Final = "kms:"
 
 
 class ContextConstraint(msgspec.Struct, frozen=True, gc=False):
-    """A required encryption context, or a required part of it. Case-sensitive."""
+    """A grant constraint: the encryption context must equal or contain these pairs. Case-sensitive."""
 
     kind: Literal["Equals", "Subset"]
     pairs: Mapping[str, str]
@@ -49,7 +48,7 @@ class ContextConstraint(msgspec.Struct, frozen=True, gc=False):
 
 
 class NewGrant(msgspec.Struct, frozen=True, gc=False):
-    """What a requested grant would allow."""
+    """The operations and the constraint that a CreateGrant request asks for."""
 
     operations: frozenset[str]
     constraint: ContextConstraint | None = None
@@ -62,7 +61,7 @@ class Grant(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     grantee: str
     """ARN of the grantee principal."""
     operations: frozenset[str]
-    """A subset of ``GRANTABLE``."""
+    """A subset of ``GRANTABLE_OPERATIONS``."""
     constraint: ContextConstraint | None = None
     retiring: str | None = None
     """ARN of the retiring principal."""
@@ -70,12 +69,12 @@ class Grant(msgspec.Struct, frozen=True, gc=False, kw_only=True):
 
 
 def principal_match(grant: Grant, caller: Principal) -> PrincipalMatch:
-    """Return how closely the grant names the caller as its grantee."""
+    """Return how directly the grant names the caller as its grantee."""
     return grantee(grant.grantee).principal_match(caller)
 
 
 def operation_of(action: str) -> str | None:
-    """Return the operation of an action such as ``kms:Encrypt``, or None if grants cannot allow it."""
+    """Return the grant operation for an action such as ``kms:Encrypt``, or None if no grant can allow it."""
     operation = action.removeprefix(_PREFIX)
     return operation if operation != action and operation in GRANTABLE else None
 
@@ -83,19 +82,20 @@ def operation_of(action: str) -> str | None:
 def permits(
     grant: Grant, operation: str, encryption_context: Mapping[str, str], new_grant: NewGrant | None = None
 ) -> bool:
-    """Whether the grant allows the operation with this encryption context, for any caller.
+    """Whether the grant allows the operation with this encryption context, regardless of the caller.
 
-    A grant for CreateGrant allows only new grants with no more permissions than its own.
+    A grant that allows CreateGrant allows only new grants that have no more permissions than itself.
     """
     if operation not in grant.operations:
         return False
     if operation == "CreateGrant":
+        # Stops a grantee from escalating privileges by creating a broader grant.
         return new_grant is not None and is_within(new_grant, grant)
     return grant.constraint is None or operation in _UNCONSTRAINED or grant.constraint.holds(encryption_context)
 
 
 def depends_on_request(grant: Grant, action: str) -> bool:
-    """Whether ``permits`` depends on the encryption context or the new grant."""
+    """Whether the result of ``permits_operation`` depends on the encryption context or the new grant."""
     return grant.constraint is not None or action == "kms:CreateGrant"
 
 
@@ -113,9 +113,10 @@ def _is_as_strict(new: ContextConstraint | None, old: ContextConstraint | None) 
 
 
 def retiring(grant: Grant, caller: Principal, account: str) -> PrincipalMatch:
-    """Return how closely the grant, issued by ``account``, names the caller among those who may retire it.
+    """Return how directly a grant issued by ``account`` names the caller as someone who may retire it.
 
-    They are the retiring principal, the grantee if RetireGrant is among the operations, and the issuing account.
+    A grant can be retired by its retiring principal, by its grantee if RetireGrant is among its operations, and by the
+    issuing account.
     """
     return max(
         PrincipalMatch.ACCOUNT if caller.account == account else PrincipalMatch.NOT,

@@ -11,25 +11,26 @@ from keystead.core.policy.request import EvaluationRequest
 from keystead.identifiers import AccountId, root_arn
 
 NAME: Final = "default"
-"""The name of every key's only policy."""
+"""Every key has exactly one policy, and it has this name."""
 
 
 def keep_changeable(
     request: EvaluationRequest, new_policy: CompiledPolicy, identity: AttachedPolicies, budget: Budget | None = None
 ) -> None:
-    """Raise unless the new policy lets the caller change the key policy again.
+    """Raise an error unless the new key policy lets the caller change the policy again.
 
-    ``request`` is the next PutKeyPolicy on the key. Grants do not apply: they cannot allow it.
+    ``request`` is a hypothetical later PutKeyPolicy on the key. Grants are ignored, because no grant can allow
+    PutKeyPolicy.
 
     Raises:
-        ServiceError: MalformedPolicyDocumentException if it does not; otherwise as ``evaluate``.
+        ServiceError: MalformedPolicyDocumentException if the caller would be locked out; errors of ``evaluate``.
     """
     if not isinstance(evaluate(request, new_policy, identity, budget=budget), Allowed):
         raise malformed("The new key policy will not allow you to update the key policy in the future.")
 
 
 def default_policy(account: AccountId) -> str:
-    """Return the policy that AWS KMS gives a key by default."""
+    """Return the default key policy for an account, as AWS KMS writes it."""
     return f"""{{
   "Version" : "2012-10-17",
   "Id" : "key-default-1",

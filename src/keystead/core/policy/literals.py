@@ -1,6 +1,6 @@
-"""Parsers of condition values: numbers, dates, addresses, base64, ARNs (``spec/policy.md``, Conditions).
+"""Parsers of condition values: numbers, dates, IP addresses, base64 and ARNs (``spec/policy.md``, Conditions).
 
-Each returns None for text that it cannot parse. They parse both policies and requests.
+Each parser returns None for invalid input. The same parsers read the values in policies and in requests.
 """
 
 import re
@@ -21,7 +21,6 @@ _DATE: Final = re.compile(
     r"(?::(?P<second>[0-9]{2})(?P<fraction>\.[0-9]{1,16})?)?(?P<offset>Z|[+-][0-9]{2}:[0-9]{2}))?)?)?"
 )
 _FIRST: Final = {"month": "01", "day": "01", "minute": "00:00", "second": "00", "fraction": "", "offset": "Z"}
-"""Defaults for omitted parts of a date."""
 _BEGIN: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _TRUTH: Final = {"true": True, "false": False}
 _ARN_PARTS: Final = 6
@@ -37,9 +36,10 @@ def number(text: str) -> Decimal | None:
 
 
 def timestamp(text: str) -> Decimal | None:
-    """Parse an ISO 8601 date (W3C profile) or Unix time into seconds since the epoch.
+    """Parse an ISO 8601 date (W3C profile) or a Unix time into seconds since the epoch.
 
-    Omitted parts are the earliest possible: a year is its first moment in UTC. Four digits are a year.
+    Omitted parts take their earliest value, so a bare year means January 1, 00:00 UTC. Four digits are read as a year,
+    not as a Unix time.
     """
     if _EPOCH.fullmatch(text):
         return Decimal(text)
@@ -69,7 +69,7 @@ def octets(text: str) -> bytes | None:
 
 
 class IpRange(msgspec.Struct, frozen=True, gc=False):
-    """An IP address range. A single address has the longest prefix."""
+    """An IP address range. A single address is a range with a full-length prefix."""
 
     family: int
     shift: int
@@ -83,7 +83,7 @@ class IpRange(msgspec.Struct, frozen=True, gc=False):
 
 @lru_cache(maxsize=1024)
 def address(text: str) -> IpRange | None:
-    """Parse an IPv4 or IPv6 address. An IPv4-mapped IPv6 address is an IPv4 address."""
+    """Parse an IPv4 or IPv6 address. An IPv4-mapped IPv6 address is treated as the IPv4 address."""
     try:
         read = ip_address(text)
     except ValueError:
@@ -96,7 +96,7 @@ def address(text: str) -> IpRange | None:
 
 
 def network(text: str) -> IpRange | None:
-    """Parse an address or a CIDR range. Bits after the prefix are ignored."""
+    """Parse an IP address or a CIDR range. Bits after the prefix are ignored."""
     written, slash, length = text.partition("/")
     base = address(written)
     if base is None or not slash:
@@ -110,6 +110,6 @@ def network(text: str) -> IpRange | None:
 
 
 def arn_parts(text: str) -> list[str] | None:
-    """Split an ARN, or a pattern of one, into its six parts. Only the last may contain colons."""
+    """Split an ARN or ARN pattern into its six parts. Only the last part may contain colons."""
     parts = text.split(":", _ARN_PARTS - 1)
     return parts if len(parts) == _ARN_PARTS else None

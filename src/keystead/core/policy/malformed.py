@@ -4,5 +4,5 @@ from keystead.errors import ServiceError
 
 
 def malformed(problem: str) -> ServiceError:
-    """Return MalformedPolicyDocumentException. The message must not quote the policy."""
+    """Return a MalformedPolicyDocumentException. ``problem`` must not quote the policy."""
     return ServiceError("MalformedPolicyDocumentException", problem)

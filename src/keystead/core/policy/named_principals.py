@@ -1,7 +1,8 @@
-"""Principals named in key policies. Those in a new policy must exist (``spec/policy.md``, Principals).
+"""Finds and renames the principals in key policies (``spec/policy.md``, Principals).
 
-Only the authentication service knows who exists. The front end asks it about the principals in a policy, and the
-security module refuses the policy unless the proof confirms all of them.
+Every principal in a new policy must exist, and only the authentication service knows which ones do. The front end
+queries it for the principals in the policy, and the security module rejects the policy unless the proof confirms all of
+them.
 """
 
 import re
@@ -17,20 +18,20 @@ from keystead.core.policy.principals import invalid_principals, principals
 from keystead.errors import ServiceError
 
 Rename: TypeAlias = Callable[[str], str]
-"""Returns another name for a principal, or the same."""
+"""Maps a principal's ARN to its unique id or the reverse; returns other names unchanged."""
 
 _name: Final = json.Decoder(str)
 _STRING: Final = re.compile(r'("[^"\\]*(?:\\.[^"\\]*)*")(\s*:)?')
 _MARKED_ID_START: Final = '"\\u0041'
-"""The letter A, with which each unique id begins, as a JSON escape. Every parser reads the same id."""
+"""The letter A, which starts every unique id, written as a JSON escape. This marks an id without changing its value."""
 _NOBODY: Final[frozenset[str]] = frozenset()
 _Element: TypeAlias = str | dict[str, str | list[str]] | None
 
 
 def rename_in_policy(policy: str, rename: Rename) -> str:
-    """Return the text of a valid key policy with principals renamed and everything else unchanged.
+    """Return the text of a valid key policy with its principals renamed and everything else unchanged.
 
-    Unique ids that ``replace_arns_by_ids`` has marked keep their form.
+    Unique ids that ``replace_arns_by_ids`` has marked are not renamed.
     """
 
     def rewrite(written: str, name: str) -> str:
@@ -41,12 +42,13 @@ def rename_in_policy(policy: str, rename: Rename) -> str:
 
 
 def replace_arns_by_ids(policy: str, kind: PolicyKind, existing: Mapping[str, str], author: str | None) -> str:
-    """Return a valid new policy as it is stored; ``existing`` has the unique ids of its principals, by ARN.
+    """Return the stored form of a valid new policy. ``existing`` maps its principals' ARNs to their unique ids.
 
-    Responses show stored policies with ARNs. So that the account ``author`` cannot translate the ids in its events into
-    names, ids that it wrote for principals of other accounts are marked, and shown as ids. None stands for an operator.
+    Responses show stored policies with ARNs. The account ``author`` could use that to translate the unique ids in its
+    audit events into the names of other accounts' principals. So ids that the author wrote for such principals are
+    marked, and are shown as ids. ``author`` is None for an operator.
 
-    Raises ServiceError LimitExceededException if the marks make the policy too long.
+    Raises LimitExceededException if the marks make the policy too long.
     """
     foreign_ids = {
         unique_id for arn, unique_id in existing.items() if arn != unique_id and arn.split(":")[4:5] != [author]
@@ -63,7 +65,7 @@ def replace_arns_by_ids(policy: str, kind: PolicyKind, existing: Mapping[str, st
 
 
 def _rewrite_principals(policy: str, rewrite: Callable[[str, str], str]) -> str:
-    """Replace each principal's JSON string by what ``rewrite`` returns for that string and its value."""
+    """Replace the JSON string of each principal with the result of ``rewrite(literal, decoded_value)``."""
     member = ""
 
     def replaced(string: re.Match[str]) -> str:
@@ -91,7 +93,7 @@ _decoder: Final = msgspec.json.Decoder(_Policy)
 
 
 def principals_in(text: str) -> frozenset[str]:
-    """Return the ``Principals.identities`` of a policy. May be empty if the policy does not parse."""
+    """Return the principals in a policy that must exist. The result may be empty if the policy is malformed."""
     if len(text) > MAX_SIZE:
         return _NOBODY
     try:
@@ -104,7 +106,7 @@ def principals_in(text: str) -> frozenset[str]:
 
 
 def require_existing_principals(policy: CompiledPolicy, existing: Mapping[str, str]) -> None:
-    """Raise MalformedPolicyDocumentException unless all principals in the policy exist, by either name."""
+    """Raise MalformedPolicyDocumentException unless every principal in the policy exists, by ARN or unique id."""
     names = frozenset([*existing, *existing.values()])
     for statement in policy.statements:
         listed = statement.source.principals

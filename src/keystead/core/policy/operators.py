@@ -1,6 +1,6 @@
-"""Condition operators: how a request's value is compared with those of a policy (``spec/policy.md``, Conditions).
+"""Condition operators, which compare a request's value with a policy's values (``spec/policy.md``, Conditions).
 
-A negated operator such as StringNotEquals has the comparison of its positive form, and ``core.policy.conditions``
+A negated operator such as StringNotEquals uses the comparison of its positive form, and ``core.policy.conditions``
 inverts the result.
 """
 
@@ -19,18 +19,18 @@ from keystead.core.policy.variables import Template, Variable, is_fixed, resolve
 
 T = TypeVar("T")
 Test: TypeAlias = Callable[[str, ConditionValues, Budget], bool]
-"""Whether a value of the request matches one of the policy's values. Charges its work to the budget."""
+"""Returns whether a request's value matches one of the policy's values, and charges the work to the budget."""
 Comparison: TypeAlias = Callable[[Sequence[Template]], Test]
-"""Compiles the policy's values to a test; MalformedPolicyDocumentException for values of the wrong type."""
+"""Compiles a policy's values to a test. Raises MalformedPolicyDocumentException for a value of the wrong type."""
 
 _FILLING: Final = 8
-"""Steps to substitute variables in an empty text."""
+"""Base cost of substituting policy variables in a string."""
 _COPIED: Final = 64
-"""Characters of such a text that are compared in one step."""
+"""Number of characters of a substituted string that one step compares."""
 _READING: Final = 16
-"""Steps to parse a number, date or address in a request."""
+"""Cost of parsing a number, date or IP address in a request."""
 _MAKING: Final = 32
-"""Steps to compile a matcher, and again for each part; characters cost extra."""
+"""Cost of compiling a pattern, charged once and again for each part. Each character costs one more step."""
 
 
 class ConditionOperator(msgspec.Struct, frozen=True, gc=False):
@@ -99,7 +99,7 @@ def _pattern(value: Template) -> Test:
 
 
 def arn_like(values: Sequence[Template]) -> Test:
-    """Compare ARNs part by part, so that neither a wildcard nor a variable's value matches a colon."""
+    """Compile a test that compares ARNs part by part, so that no wildcard or variable can match across a colon."""
     tests = [_arn(value) for value in values]
     return lambda value, context, budget: any(test(value, context, budget) for test in tests)
 
@@ -123,7 +123,7 @@ def _split_arn(value: Template) -> list[Template]:
         cut[-1].append(texts[0])
         cut += [[text] for text in texts[1:]]
     if len(cut) != 6:  # noqa: PLR2004, the parts of an ARN
-        raise malformed("A value that is compared with ARNs is no ARN of six parts.")
+        raise malformed("An ARN in the policy must have six parts: arn:partition:service:region:account:resource.")
     return [tuple(parts) for parts in cut]
 
 
@@ -131,7 +131,7 @@ def _read(values: Sequence[Template], read: Callable[[str], T | None], name: str
     found = [read(_text(value)) for value in values]
     known = [value for value in found if value is not None]
     if len(known) != len(found):
-        raise malformed(f"A value in a condition is no {name}.")
+        raise malformed(f"Condition value must be {name}.")
     return known
 
 
@@ -150,7 +150,7 @@ def _ordered(read: Callable[[str], T | None], name: str, compare: Callable[[Any,
 
 
 def _bool(values: Sequence[Template]) -> Test:
-    _read([value for value in values if is_fixed(value)], truth_value, "truth value")
+    _read([value for value in values if is_fixed(value)], truth_value, "true or false")
 
     def test(value: str, context: ConditionValues, budget: Budget) -> bool:
         requested = truth_value(value)
@@ -161,7 +161,7 @@ def _bool(values: Sequence[Template]) -> Test:
 
 
 def _within(values: Sequence[Template]) -> Test:
-    networks: list[IpRange] = _read(values, network, "IP address or range")
+    networks: list[IpRange] = _read(values, network, "an IP address or CIDR range")
 
     def test(value: str, _context: ConditionValues, budget: Budget) -> bool:
         budget.spend(_READING + len(networks))
@@ -197,10 +197,10 @@ OPERATORS: Final[Mapping[str, ConditionOperator]] = {
     "StringNotEqualsIgnoreCase": ConditionOperator(_IGNORING_CASE, variables=True, negated=True),
     "StringLike": ConditionOperator(_like, variables=True, wildcards=True),
     "StringNotLike": ConditionOperator(_like, variables=True, wildcards=True, negated=True),
-    **_comparisons("Numeric", number, "number"),
-    **_comparisons("Date", timestamp, "date"),
+    **_comparisons("Numeric", number, "a number"),
+    **_comparisons("Date", timestamp, "a date"),
     "Bool": ConditionOperator(_bool, variables=True),
-    "BinaryEquals": ConditionOperator(_ordered(octets, "base64", eq)),
+    "BinaryEquals": ConditionOperator(_ordered(octets, "valid base64", eq)),
     "IpAddress": ConditionOperator(_within),
     "NotIpAddress": ConditionOperator(_within, negated=True),
     "ArnEquals": ConditionOperator(arn_like, variables=True, wildcards=True),
@@ -208,11 +208,14 @@ OPERATORS: Final[Mapping[str, ConditionOperator]] = {
     "ArnLike": ConditionOperator(arn_like, variables=True, wildcards=True),
     "ArnNotLike": ConditionOperator(arn_like, variables=True, wildcards=True, negated=True),
 }
-"""Every operator except ``Null``, by name without set operator and ``IfExists``."""
+"""Every condition operator except ``Null``, by its name without a set operator prefix or ``IfExists`` suffix."""
 
 
 def comparison(name: str, values: Sequence[str], *, variables: bool) -> Test:
-    """Return the test against these values. Policies of version 2008-10-17 have no variables."""
+    """Compile the test of the operator ``name`` against these values.
+
+    ``variables`` is false for policies of version 2008-10-17, which have no policy variables.
+    """
     operator = OPERATORS[name]
     templates = [
         template(value, variables=variables and operator.variables, wildcards=operator.wildcards) for value in values
@@ -226,13 +229,13 @@ def everything(_resource: str, _context: ConditionValues, _budget: Budget) -> bo
 
 
 def resource(text: str, *, variables: bool) -> Test:
-    """Return the test of a resource's ARN against this pattern; ``everything`` for ``*``.
+    """Compile a Resource value to a test of a resource's ARN; for ``*``, return ``match_any_resource``.
 
     Raises:
-        ServiceError: MalformedPolicyDocumentException unless it is ``*`` or an ARN of six parts.
+        ServiceError: MalformedPolicyDocumentException unless the value is ``*`` or an ARN with six parts.
     """
     if text == "*":
         return everything
     if not text.startswith("arn:"):
-        raise malformed("A statement has a resource that is neither * nor an ARN.")
+        raise malformed("Each resource must be * or an ARN.")
     return arn_like([template(text, variables=variables, wildcards=True)])

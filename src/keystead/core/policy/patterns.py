@@ -13,13 +13,13 @@ from keystead.core.policy.budget import Budget
 
 Matcher: TypeAlias = Callable[[str, Budget], bool]
 _CHARACTERS: Final = 64
-"""Characters that a plain text search scans in one step."""
+"""Number of characters that a plain substring search scans in one step."""
 _BITS: Final = 1024
-"""Bits that integer arithmetic processes in one step."""
+"""Number of bits that integer arithmetic processes in one step."""
 
 
 class Wild(Enum):
-    """A wildcard of a pattern."""
+    """A wildcard in a pattern."""
 
     ONE = "?"
     MANY = "*"
@@ -31,12 +31,12 @@ _WILD: Final = {wild.value: wild for wild in Wild}
 
 
 def anything(_text: str, _budget: Budget) -> bool:
-    """Match every text."""
+    """Match every string."""
     return True
 
 
 def pattern(text: str) -> tuple[Part, ...]:
-    """Parse a pattern."""
+    """Split a pattern into literal strings and wildcards."""
     return tuple(_parts(text))
 
 
@@ -53,7 +53,7 @@ def _parts(text: str) -> Iterator[Part]:
 
 
 def matcher(parts: Sequence[Part]) -> Matcher:
-    """Compile a pattern to a function that tells whether a whole text matches."""
+    """Compile a pattern to a function that tests whether a whole string matches it."""
     pieces = [_Piece(run) for run in _cut(parts)]
     first, last = pieces[0], pieces[-1]
     if len(pieces) == 1:
@@ -96,21 +96,21 @@ def _cut(parts: Sequence[Part]) -> list[list[Part]]:
 class _Piece:
     """The part of a pattern between two ``*``."""
 
-    __slots__ = ("_literal", "_marks", "_runs", "_wild", "size")
+    __slots__ = ("_character_masks", "_literal", "_runs", "_wildcard_mask", "size")
 
     def __init__(self, parts: Sequence[Part]) -> None:
         self._runs: list[tuple[int, str]] = []
-        self._marks: dict[str, int] | None = None
-        self._wild = 0
+        self._character_masks: dict[str, int] | None = None
+        self._wildcard_mask = 0
         self.size = 0
         for part in parts:
             if isinstance(part, str):
                 self._runs.append((self.size, part))
                 self.size += len(part)
             else:
-                self._wild |= 1 << self.size
+                self._wildcard_mask |= 1 << self.size
                 self.size += 1
-        self._literal = "".join(run for _, run in self._runs) if not self._wild else None
+        self._literal = "".join(run for _, run in self._runs) if not self._wildcard_mask else None
 
     @property
     def steps(self) -> int:
@@ -125,17 +125,17 @@ class _Piece:
         return all(text.startswith(run, place + offset) for offset, run in self._runs)
 
     def find(self, text: str, start: int, end: int, budget: Budget) -> int:
-        """Return the leftmost position within ``text[start:end]``, or -1."""
+        """Return the leftmost position of this piece within ``text[start:end]``, or -1."""
         if self._literal is not None:
             budget.spend(1 + (end - start) // _CHARACTERS)
             return text.find(self._literal, start, end)
-        if self._marks is None:
+        if self._character_masks is None:
             budget.spend(self.size * (1 + self.size // _BITS))
-            self._marks = self._marked()
+            self._character_masks = self._marked()
         budget.spend((end - start) * (1 + self.size // _BITS))
         seen, found = 0, 1 << (self.size - 1)
         for place in range(start, end):
-            seen = (seen << 1 | 1) & (self._marks.get(text[place], 0) | self._wild)
+            seen = (seen << 1 | 1) & (self._character_masks.get(text[place], 0) | self._wildcard_mask)
             if seen & found:
                 return place - self.size + 1
         return -1

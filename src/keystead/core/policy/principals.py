@@ -26,7 +26,7 @@ _LISTED: Final = (_USER, _ROLE, _SESSION, _UNIQUE_ID)
 
 
 class PrincipalMatch(IntEnum):
-    """How closely a policy or grant names a principal, in ascending order."""
+    """How directly a policy or grant names a principal, in ascending order."""
 
     NOT = 0
     ACCOUNT = 1
@@ -46,9 +46,9 @@ class Principal(msgspec.Struct, frozen=True, gc=False):
     arn: str
     account: AccountId
     direct: frozenset[str] = frozenset()
-    """Names of this principal alone. Empty for a root user, which only the account names."""
+    """The ARN and unique id that name only this principal. Empty for a root user, which is named by its account."""
     general: frozenset[str] = frozenset()
-    """Names of the session's role and identity provider."""
+    """The names of the session's role and identity provider, which other sessions share."""
     bounded: bool = False
     """Whether the user or the session's role has a permissions boundary."""
 
@@ -62,13 +62,14 @@ def principal(
     provider: str | None = None,
     bounded: bool = False,
 ) -> Principal:
-    """Return the principal of an ARN that the authentication service vouched for.
+    """Build the principal for an ARN that the authentication service has authenticated.
 
-    ``role`` is the full ARN of a session's role: required for sessions, forbidden for others. ``unique_id`` is that of
-    the user or of the session's role. ``provider`` is the identity provider that opened the session.
+    ``role`` is the full ARN of a session's role; it is required for sessions and forbidden otherwise. ``unique_id`` is
+    the unique id of the user or of the session's role. ``provider`` is the identity provider through which the session
+    was created.
 
     Raises:
-        FormatError: the ARN cannot make requests, or the role is not the session's.
+        FormatError: the ARN is not one that can make requests, or the role does not match the session.
     """
     account = AccountId(arn.split(":", 5)[4]) if arn.count(":") > 4 else AccountId("")  # noqa: PLR2004, parts of an ARN
     if _ROOT.fullmatch(arn) and role is unique_id is provider is None:
@@ -77,23 +78,23 @@ def principal(
         return Principal(arn, account, _present(arn, unique_id), _present(_federated(provider)), bounded)
     session, behind = _SESSION.fullmatch(arn), _ROLE.fullmatch(role or "")
     if session is None or behind is None or session[1] != behind[1] or f"::{account}:" not in behind[0]:
-        raise FormatError("not the ARN of a principal that can ask")
+        raise FormatError("the ARN is not a root user, a user, or a session of the given role")
     own_id = None if unique_id is None else f"{unique_id}:{session[2]}"
     general = _present(role, unique_id, _federated(provider))
     return Principal(arn, account, _present(arn, own_id), general, bounded)
 
 
 def visitor(provider: str) -> Principal:
-    """Return the holder of a token of the identity provider with this ARN: of no account, named by the provider alone.
+    """Build the principal for the holder of a token from the identity provider with this ARN.
 
-    Policies may name a provider by its ARN or by its domain name.
+    The principal belongs to no account. Policies can match it only by its provider's ARN or domain name.
     """
     names = _present(_federated(provider), _federated(provider.partition("/")[2]))
     return Principal(provider, AccountId(""), general=names)
 
 
 def is_role(arn: str) -> bool:
-    """Whether the ARN is a role's. A role makes requests only through its sessions."""
+    """Whether this is the ARN of a role. A role makes requests only through its sessions."""
     return _ROLE.fullmatch(arn) is not None
 
 
@@ -119,7 +120,7 @@ class Principals(msgspec.Struct, frozen=True, gc=False):
         return self.accounts | {name for name in self.names if " " not in name}
 
     def principal_match(self, caller: Principal) -> PrincipalMatch:
-        """Return how closely these principals name the caller."""
+        """Return how directly these principals name the caller."""
         if self.names:
             if not self.names.isdisjoint(caller.direct):
                 return _DIRECT
@@ -130,7 +131,7 @@ class Principals(msgspec.Struct, frozen=True, gc=False):
         return _ACCOUNT if caller.account in self.accounts else _NOT
 
     def lists_wholly(self, caller: Principal) -> bool:
-        """Whether every identity of the caller is listed: its account, and the user, or session and role."""
+        """Whether the set lists every identity of the caller: its account, and its user or its session and role."""
         return caller.account in self.accounts and all(
             not acts_as or not self.names.isdisjoint(acts_as) for acts_as in (caller.direct, caller.general)
         )
@@ -157,10 +158,10 @@ def principals(element: object) -> Principals:
 
 @lru_cache(maxsize=4096)
 def grantee(text: str) -> Principals:
-    """Parse the principal of a grant: an account, a user, a role or a session.
+    """Parse the grantee or retiring principal of a grant: an account, a user, a role or a session.
 
     Raises:
-        ServiceError: MalformedPolicyDocumentException if it is not a principal, or is everyone.
+        ServiceError: MalformedPolicyDocumentException if the string is not a principal, or is ``*``.
     """
     if text == "*":
         raise invalid_principals()

@@ -17,9 +17,9 @@ _NOTHING: Final[Mapping[str, str]] = MappingProxyType({})
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 EVERY_KEY: Final = "*"
-"""Replaces the id of a key that does not exist yet: the action must be allowed on all keys of the account."""
+"""Stands for the id of a key that does not exist yet; the action must be allowed on all keys of the account."""
 EVERY_MULTI_REGION_KEY: Final = f"{MULTI_REGION}*"
-"""Checked in addition for a new multi-Region key, so that a deny on all of those applies to it."""
+"""Also checked for a new multi-Region key, so that a Deny on all multi-Region keys applies to it."""
 _TYPES: Final = {"root": "Account", "user": "User", "assumed-role": "AssumedRole", "federated-user": "FederatedUser"}
 
 
@@ -30,44 +30,44 @@ class EvaluationRequest(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     action: str
     """Such as ``kms:Encrypt``."""
     resource: str
-    """ARN of the key, the alias or a wildcard for a new key; ``*`` for operations on none of these."""
+    """The ARN of a key or alias, a wildcard ARN for a new key, or ``*`` for an operation without a resource."""
     resource_account: AccountId
     """The account that owns the resource; the principal's own if there is none."""
     context: ConditionValues = _NOTHING
     encryption_context: Mapping[str, str] = _NOTHING
-    """As sent, for grant constraints, which are case-sensitive."""
+    """The encryption context as the client sent it. Grant constraints need it because they are case-sensitive."""
     new_grant: NewGrant | None = None
-    """What the new grant would allow, for ``kms:CreateGrant``."""
+    """For ``kms:CreateGrant``, the operations and constraint of the requested grant."""
 
 
 class RequestContext:
-    """Condition keys that are computed on demand, because most policies read none. Records which were read.
+    """A request's condition keys, computed on demand because most policies read none.
 
-    Requests that differ only in condition keys that were not read get the same decision.
+    It records which keys were read. Requests that differ only in keys that were not read get the same decision.
     """
 
-    __slots__ = ("_made", "_sources", "keys_read")
+    __slots__ = ("_computed", "_sources", "keys_read")
 
     def __init__(self, *sources: Callable[[], Mapping[str, Values]]) -> None:
-        """Take the sources of values; earlier ones take precedence."""
+        """Store the functions that compute condition keys; earlier sources take precedence over later ones."""
         self._sources = iter(sources)
-        self._made: dict[str, Values] = {}
+        self._computed: dict[str, Values] = {}
         self.keys_read: set[str] = set()
         """The condition keys that were read."""
 
     def get(self, key: str, default: tuple[()], /) -> Values:
         """Return the value of a condition key, or the default if the request has none."""
         self.keys_read.add(key)
-        while key not in self._made:
+        while key not in self._computed:
             source = next(self._sources, None)
             if source is None:
                 return default
-            self._made = {**source(), **self._made}
-        return self._made[key]
+            self._computed = {**source(), **self._computed}
+        return self._computed[key]
 
 
 def of_time(now: int) -> Mapping[str, Values]:
-    """Return the condition keys of a time in milliseconds since the epoch."""
+    """Return the date and time condition keys for ``now``, in milliseconds since the epoch."""
     return _of_second(now // 1000)
 
 
@@ -79,7 +79,7 @@ def _of_second(second: int) -> Mapping[str, Values]:
 
 @lru_cache(maxsize=1024)
 def of_principal(principal: Principal) -> Mapping[str, Values]:
-    """Return the condition keys that follow from a principal's ARN. They override those of other sources."""
+    """Return the condition keys derived from a principal's ARN. They override values from other sources."""
     kind = principal.arn.split(":", 5)[5].partition("/")[0]
     role = next((name for name in principal.general if ":role/" in name), None)
     values: dict[str, Values] = {

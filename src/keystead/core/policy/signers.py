@@ -12,7 +12,10 @@ _DIGEST: Final = re.compile(r"[0-9a-f]{64}")
 
 
 def signers_in(policy: CompiledPolicy) -> tuple[bytes, ...]:
-    """Return the digests that conditions name, sorted; MalformedPolicyDocumentException for any other value."""
+    """Return the sorted public key digests in a policy's ``keystead:SignedWith`` conditions.
+
+    Raises MalformedPolicyDocumentException if a value is not a SHA-256 digest.
+    """
     named = {
         value
         for statement in policy.statements
@@ -21,5 +24,5 @@ def signers_in(policy: CompiledPolicy) -> tuple[bytes, ...]:
         for value in condition.values
     }
     if not all(map(_DIGEST.fullmatch, named)):
-        raise malformed("keystead:SignedWith has a value that is not the SHA-256 of a public key: 64 digits 0 to f.")
+        raise malformed("Each keystead:SignedWith value must be the SHA-256 of a public key: 64 lowercase hex digits.")
     return tuple(sorted(map(bytes.fromhex, named)))

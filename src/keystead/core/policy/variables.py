@@ -27,7 +27,7 @@ _PART: Final = re.compile(
 _NAMED: Final = ("kms:encryptioncontext:", "aws:requesttag/", "aws:resourcetag/", "aws:principaltag/")
 """Prefixes of condition keys that end in a case-sensitive name, such as a tag key."""
 _READING: Final = 8
-"""Steps to evaluate a request with one combination of values, and again for each key."""
+"""Cost of evaluating one combination of values, charged once and again for each condition key."""
 _WILD: Final = re.compile(r"(?P<wild>[*?])|(?P<literal>[^*?]+)")
 
 
@@ -35,11 +35,11 @@ class Variable(msgspec.Struct, frozen=True, gc=False):
     """A policy variable."""
 
     key: str
-    """In its ``ignoring_case`` form."""
+    """The condition key, case-folded."""
     default: str | None
 
     def value(self, context: ConditionValues) -> str | None:
-        """Return the value, or None if the request has none or several."""
+        """Return the request's value, or the variable's default (possibly None) if it has no value or several."""
         values = context.get(self.key, ())
         if isinstance(values, str):
             return values
@@ -50,7 +50,9 @@ Template: TypeAlias = tuple[Part | Variable, ...]
 
 
 def template(text: str, *, variables: bool, wildcards: bool) -> Template:
-    """Parse text with variables. Policies of version 2008-10-17 have none.
+    """Parse a policy value into literal strings, wildcards and variables.
+
+    ``variables`` is false for policies of version 2008-10-17, which have no policy variables.
 
     Raises:
         ServiceError: MalformedPolicyDocumentException for an invalid variable.
@@ -61,7 +63,7 @@ def template(text: str, *, variables: bool, wildcards: bool) -> Template:
     while place < len(text):
         found = grammar.match(text, place)
         if found is None:
-            raise malformed("A policy variable is not well formed.")
+            raise malformed("The policy has a malformed variable. Write ${key} or ${key, 'default'}.")
         place = found.end()
         _append(parts, _part(found, wildcards=wildcards))
     return tuple(parts)
@@ -77,7 +79,7 @@ def _part(found: re.Match[str], *, wildcards: bool) -> Part | Variable:
         return found.group("itself")
     key = ignoring_case(found.group("key").strip())
     if ":" not in key:
-        raise malformed("A policy variable does not name a condition key.")
+        raise malformed("A policy variable must name a condition key, such as ${aws:username}.")
     return Variable(key, groups["default"])
 
 
@@ -89,12 +91,12 @@ def _append(parts: list[Part | Variable], part: Part | Variable) -> None:
 
 
 def is_fixed(parts: Template) -> bool:
-    """Whether the text has no variables."""
+    """Whether the template consists only of literal strings and wildcards."""
     return not any(isinstance(part, Variable) for part in parts)
 
 
 def resolved(parts: Template, context: ConditionValues) -> tuple[Part, ...] | None:
-    """Return the parts with variables substituted, or None if one has no value."""
+    """Return the template with its variables substituted, or None if a variable has no value."""
     found: list[Part] = []
     for part in parts:
         value = part.value(context) if isinstance(part, Variable) else part
@@ -105,7 +107,7 @@ def resolved(parts: Template, context: ConditionValues) -> tuple[Part, ...] | No
 
 
 def variables_of(texts: Iterable[str], *, variables: bool) -> tuple[Variable, ...]:
-    """Return the variables in texts of a policy; raises as ``template`` does."""
+    """Return the variables in these policy values; raises the same errors as ``parse_template``."""
     parts = (part for text in texts for part in template(text, variables=variables, wildcards=True))
     return tuple(part for part in parts if isinstance(part, Variable))
 
@@ -113,14 +115,17 @@ def variables_of(texts: Iterable[str], *, variables: bool) -> tuple[Variable, ..
 def safeguard(
     filled: tuple[Variable, ...], key: str | None = None, *, negated: bool, allow: bool
 ) -> Callable[[ConditionTest], ConditionTest]:
-    """Return a decorator that makes tests with these variables, and perhaps of a condition key, safe.
+    """Return a decorator that stops missing or multiple values from bypassing a condition or resource test.
 
-    A policy value whose variable has no value matches nothing. For a negated condition in an Allow statement that would
-    grant access, so such a condition does not hold.
+    The test uses the variables ``used_variables`` and, if given, the condition key ``key``.
 
-    Tags and encryption context names that differ only in case share one condition key, which then has several values;
-    and a variable needs a single value of a multivalued key. An Allow statement must match with each value alone, a
-    Deny statement with any.
+    A policy value whose variable has no value matches nothing. A negated condition in an Allow statement would then
+    grant access, so the decorator makes such a condition false.
+
+    Tags and encryption context keys that differ only in case share one condition key, which then has several values;
+    and a variable needs a single value of a multivalued key. An Allow statement must match for every one of these
+    values, and a Deny statement for any. So a caller cannot gain access by adding a second tag that differs only in
+    case.
     """
     needed = filled if negated and allow else ()
     variables = dict.fromkeys(variable.key for variable in filled)
@@ -143,7 +148,7 @@ def _with_all(needed: tuple[Variable, ...], holds: ConditionTest) -> ConditionTe
 def _test_each_value(
     keys: tuple[str, ...], single: tuple[str, ...], holds: ConditionTest, *, allow: bool
 ) -> ConditionTest:
-    """Test each combination of values separately if a single-valued key has several."""
+    """Wrap a test so that it runs once for each combination of values if a single-valued key has several."""
     strictest = all if allow else any
 
     def test(context: ConditionValues, budget: Budget) -> bool:

@@ -1,7 +1,8 @@
-"""Applies replication messages to related keys, and completes steps that waited for them (``spec/multi-region.md``).
+"""Applies replication messages to related keys, and completes steps that waited for them.
 
-The primary lists the replicas and decides the shared properties. A replica accepts these only from its primary, and
-only newer editions. So late, repeated and lost messages do no harm.
+The primary key lists the replicas and decides the shared properties, whose version number is called the edition. A
+replica accepts these only from its primary, and only in a newer edition. So delayed, replayed and lost messages do no
+harm. ``spec/multi-region.md`` has the protocol.
 """
 
 from collections.abc import Callable, Mapping
@@ -26,20 +27,21 @@ class VersionChanges(NamedTuple):
     tokens: tuple[TokenChange, ...]
     removed: tuple[int, ...]
     fields: dict[str, Any]
-    """Metadata fields: versions and the pending one."""
+    """The metadata changes for ``versions`` and ``pending``."""
 
 
 def synchronized_versions(
     vault: Vault, key: OpenedKey, theirs: shared.Shared, material: Mapping[int, Material]
 ) -> VersionChanges:
-    """Return the changes that add the primary's versions, from the material of a message or pending here.
+    """Return the changes that add the primary's versions, using material from the message or pending here.
 
     Raises RecordError if existing versions differ from the primary's, or the material does not match its id.
     """
     metadata, pending = key.metadata, key.metadata.pending
     count = len(metadata.versions)
+    # Stops another region from replacing material that this key has already encrypted with.
     if [_id(version) for version in metadata.versions] != [_id(version) for version in theirs.versions[:count]]:
-        raise RecordError("the replication message has other versions than the key")
+        raise RecordError("the versions in the replication message do not match the key's versions")
     added: list[tuple[KeyVersion, TokenChange | None]] = []
     for version in theirs.versions[count:]:
         if pending and pending.is_there and (version.number, version.material_id) == (count + 1, pending.material_id):
@@ -72,7 +74,7 @@ def _id(version: KeyVersion | shared.SharedVersion) -> bytes:
 def replicated_version(
     vault: Vault, metadata: KeyMetadata, version: shared.SharedVersion, material: Mapping[int, Material]
 ) -> tuple[KeyVersion, TokenChange | None]:
-    """Return a version with the material of a message; without a token if it must be imported here.
+    """Return a version and its key token from a message's material; no token if it must be imported here.
 
     Raises RecordError if the material does not match its id.
     """
@@ -98,7 +100,7 @@ def _lacking(version: shared.SharedVersion, newest: DomainKeyId) -> KeyVersion:
 
 
 def has_pending_replication(metadata: KeyMetadata) -> bool:
-    """Whether a region has to acknowledge something, or the key has a next step of its own."""
+    """Whether the key is waiting for a region's acknowledgement, or has a follow-up step to take."""
     return metadata.multi_region is not None and (
         bool(metadata.multi_region.unacknowledged) or _has_next_step(metadata)
     )
@@ -108,7 +110,7 @@ def next_step(vault: Vault, key: OpenedKey, now: int) -> Change | None:
     """Return the change that a primary key makes once all regions have acknowledged, or None.
 
     A deletion that waited for the last replica gets its date. Pending material that every region has becomes the newest
-    version. An ended key that learns of a replica only now hands over the primary role.
+    version. An ended key that has only now learned of a replica makes that replica the primary.
     """
     metadata = key.metadata
     if not _has_next_step(metadata):
@@ -123,7 +125,7 @@ def next_step(vault: Vault, key: OpenedKey, now: int) -> Change | None:
 
 
 def stop_awaiting_primary(vault: Vault, key: OpenedKey, is_excluded: Callable[[Region], bool]) -> Change | None:
-    """Return the change by which an ended replica no longer awaits a primary of an excluded domain, or None."""
+    """Return the change that stops an ended replica from waiting for a primary in an excluded domain, or None."""
     related, silent = key.metadata.multi_region, shared.unacknowledged_end(key.metadata)
     if related is None or related.sent_until or silent is None or not is_excluded(silent):
         return None
@@ -133,17 +135,19 @@ def stop_awaiting_primary(vault: Vault, key: OpenedKey, is_excluded: Callable[[R
 def applied(
     vault: Vault, key: OpenedKey, message: Contents, material: Mapping[int, Material], now: int
 ) -> Change | None:
-    """Return the change that a message makes to this key, or None; ``material`` is by version number.
+    """Return the change that a verified message makes to this key, or None. ``material`` is by version number.
 
-    Raises RecordError for a message that contradicts the key.
+    Raises RecordError if the message contradicts the key.
     """
     related = key.metadata.multi_region
+    # Stops a front end from applying a genuine message to a different key, or to one with different signers.
     if related is None or (message.account, message.key_id, message.signers) != (
         key.metadata.account,
         key.metadata.key_id,
         key.metadata.signers,
     ):
-        raise RecordError("the replication message is about another key")
+        raise RecordError("the replication message is for a different key")
+    # Only the primary can change a replica, and only to a newer edition, so a replayed message rolls nothing back.
     if message.shared.edition > related.edition and message.sender.region == related.primary != key.metadata.region:
         return _adopted(vault, key, related, message, material)
     updated = _acknowledged(key.metadata, related, message)
@@ -159,9 +163,9 @@ def applied(
 
 
 def contends(metadata: KeyMetadata, message: Contents) -> bool:
-    """Whether this key and the sender's both consider themselves the primary: one was restored from an old backup.
+    """Whether this key and the sender's key both claim to be the primary, as after a restore from an old backup.
 
-    A customer has to decide by UpdatePrimaryRegion, because each region could be the one that lies.
+    The customer has to resolve this with UpdatePrimaryRegion, because either region could be lying.
     """
     is_primary_there = message.shared.primary == message.sender.region and not message.ended
     return is_primary_there and not metadata.is_replica and not metadata.shredded
@@ -186,18 +190,18 @@ def _may_be_deleted(metadata: KeyMetadata) -> bool:
 
 
 def _with_new_primary(here: Region, related: MultiRegion) -> MultiRegion:
-    """Return ``related`` with the first replica as the primary, and this region as former."""
+    """Return ``related`` with the first replica as the primary, and this region listed as a former one."""
     first, *others = related.replicas
     return replace(related, primary=first, replicas=tuple(others), former=_including(related.former, here))
 
 
 def _acknowledged(metadata: KeyMetadata, related: MultiRegion, message: Contents) -> MultiRegion:
-    """Return ``related`` with what a message acknowledges or reports."""
+    """Return ``related`` updated with the acknowledgement or report in a message."""
     sender, edition = message.sender.region, message.shared.edition
     updated = related
-    # Only the primary starts editions. One that receives a later edition was rolled back, and must wait.
+    # Only the primary starts editions. A primary that receives a later edition was rolled back, and must wait.
     if edition == related.edition or (edition > related.edition and metadata.is_replica):
-        # A new primary that does not know its role acknowledges nothing, nor one that does not list this key's end.
+        # A message from the primary counts only if the sender knows that it is the primary, and lists this key's end.
         if sender != related.primary or (message.shared.primary == sender and not shared.unacknowledged_end(metadata)):
             unacknowledged = (
                 _including(related.unacknowledged, sender)
@@ -224,7 +228,7 @@ def _acknowledged(metadata: KeyMetadata, related: MultiRegion, message: Contents
 def _is_ahead(related: MultiRegion, message: Contents) -> bool:
     """Whether an ended replica has a newer edition than its primary, or the same one without being listed in it.
 
-    Then the primary was rolled back, or the replica forgot the acknowledgement.
+    This means that the primary was rolled back, or that the replica lost the acknowledgement.
     """
     edition, sender = message.shared.edition, message.sender.region
     is_listed = sender in {*related.replicas, *related.offered, *message.shared.former}
@@ -237,9 +241,9 @@ def _lacks_pending(metadata: KeyMetadata, message: Contents) -> bool:
 
 
 def _ended(metadata: KeyMetadata, related: MultiRegion, message: Contents) -> MultiRegion:
-    """Return ``related`` after the end of the sender's key.
+    """Return ``related`` updated for the end of the sender's key.
 
-    If the sender was to become the primary and had not acknowledged that, this key remains the primary.
+    If the sender was about to become the primary and had not acknowledged that, this key remains the primary.
     """
     ended = message.sender.region
     steps_back = ended == related.primary and message.shared.primary == metadata.region
@@ -258,7 +262,7 @@ def _ended(metadata: KeyMetadata, related: MultiRegion, message: Contents) -> Mu
 
 
 def _waiting(metadata: KeyMetadata, related: MultiRegion) -> dict[str, Any]:
-    """Return the field changes that make a scheduled deletion wait for replicas that were not known before."""
+    """Return the metadata changes that make a scheduled deletion wait for newly discovered replicas."""
     waits = metadata.state == "PendingDeletion" and related.primary == metadata.region and related.replicas
     return {"state": "PendingReplicaDeletion", "deletion": 0} if waits else {}
 
@@ -278,10 +282,10 @@ def _adopted(
     message: Contents,
     material: Mapping[int, Material],
 ) -> Change | None:
-    """Return the change by which a replica adopts its primary's edition, or None if it has it already.
+    """Return the change by which a replica adopts its primary's edition, or None if nothing changes.
 
-    From a former or ended primary the key takes only who the primary is. It stays an edition behind, so that the new
-    primary sends the rest with the material.
+    From a former or ended primary, the replica accepts only the identity of the new primary. It stays one edition
+    behind, so that the new primary sends the rest together with the material.
     """
     metadata, theirs, sender = key.metadata, message.shared, message.sender.region
     is_known = metadata.region in (theirs.former if metadata.shredded else theirs.regions)

@@ -2,9 +2,9 @@
 
     message = [purpose, version, contents, packages, signature of the author over both]
 
-The contents name sender, addressee and key, and have the shared properties (``spec/multi-region.md``). Each package has
-the key's material, encrypted to one member of the receiving domain and bound to these contents. A carrier cannot read
-the material, alter the message, or use it for another domain, region or key.
+The contents identify the sender, the addressee and the key, and carry the shared properties (``spec/multi-region.md``).
+Each package holds the key's material, encrypted to one member of the receiving domain and bound to these contents. The
+services that relay a message cannot read the material, alter the message, or use it for another domain, region or key.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -39,7 +39,7 @@ class Address(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Contents(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
-    """The signed contents."""
+    """The signed contents of a replication message."""
 
     sender: Address
     author: Bytes16
@@ -54,17 +54,20 @@ class Contents(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     ended: bool = False
     """Whether the sender's key has ended."""
     asks: bool = False
-    """Whether the sender awaits an acknowledgement."""
+    """Whether the sender is waiting for an acknowledgement."""
     request: Annotated[bytes, Meta(max_length=32)] = b""
-    """``request_digest`` of the customer's request that the sender authorized; empty for none."""
+    """``compute_request_digest`` of the customer's request that the sender authorized; empty if there is none."""
     expires: Annotated[int, Meta(ge=0, lt=2**53)] = 0
     """When the authorization of that request expires."""
     signers: Annotated[tuple[Bytes32, ...], Meta(max_length=MOST_SIGNERS)] = ()
-    """``KeyMetadata.signers``."""
+    """The key's signers; see ``KeyMetadata.signers``."""
 
 
 class MaterialPackage(msgspec.Struct, frozen=True, array_like=True):
-    """The key's material for one member: all versions in order, then the pending one, each after its length (u32)."""
+    """The key's material, encrypted to one member.
+
+    The plaintext holds all versions in order and then the pending one, each prefixed by its length (u32).
+    """
 
     member: Bytes16
     sealed: bytes
@@ -79,7 +82,7 @@ class ReplicationMessage(msgspec.Struct, frozen=True, array_like=True):
 
 
 def _without_signers(fields: list[Any]) -> None:
-    """Leave signers out if there are none, as earlier versions do."""
+    """Omit the signers field if it is empty, so that the encoding equals that of earlier releases."""
     if not fields[-1]:
         fields.pop()
 
@@ -91,12 +94,12 @@ CODEC: Final[DocumentCodec[ReplicationMessage]] = DocumentCodec(ReplicationMessa
 
 
 def request_digest(body: bytes, principal: str) -> bytes:
-    """Bind a message to a customer's request, by the SHA-256 of its body and its principal."""
+    """Return the digest that binds a message to a customer's request: of its body's SHA-256 and its principal."""
     return labelled_digest(Label.REPLICATION_MESSAGE, body, principal.encode())
 
 
 def sign_message(contents: Contents, materials: Sequence[Secret], to: Iterable[Member], author: IdentityKey) -> bytes:
-    """Return the signed message, with a package for each member in ``to`` if there is material."""
+    """Return the signed message, with a package for each of ``recipients`` if there is material."""
     stated = CONTENTS_CODEC.encode(contents)
     packages: tuple[MaterialPackage, ...] = ()
     if materials:
@@ -119,11 +122,13 @@ def verify_message(encoded: bytes, here: Address, partner: DomainState) -> tuple
     """
     message = CODEC.decode(encoded)
     contents = CONTENTS_CODEC.decode(message.contents)
+    # Stops one partner from speaking for another region, and a relay from redirecting a message to this one.
     if contents.sender.domain != partner.domain or contents.addressee != here:
-        raise WrongDomain("the replication message is from another domain than its region's, or for another addressee")
+        raise WrongDomain("the replication message is not from its region's domain, or is not addressed to this one")
     author = partner.member(ModuleId(contents.author))
+    # Stops a module that was removed from the partner's domain from signing messages.
     if author is None or author.id not in partner.active:
-        raise NotAMember("the author of the replication message is no active member")
+        raise NotAMember("the author of the replication message is not an active member")
     verify(
         author.identity,
         Label.REPLICATION_MESSAGE,
@@ -177,22 +182,22 @@ def _split_secrets(packed: memoryview) -> Iterable[Secret]:
 
 
 class CustomersRequest(msgspec.Struct, frozen=True, gc=False):
-    """The customer's request that a message authorizes in another region."""
+    """A customer's request that this region authorized, as a message reports it to another region."""
 
     request: bytes
-    """Its ``request_digest``."""
+    """The result of ``compute_request_digest``."""
     expires: int
     """When its proof expires."""
     makes_replica: bool = False
-    """Whether it creates a replica, which needs the material although it is not listed yet."""
+    """Whether the request creates a replica, which needs the material although the primary does not list it yet."""
 
 
 class ReadMessage(msgspec.Struct, frozen=True, gc=False):
-    """A verified message from a partner's domain."""
+    """A verified and decrypted message from a partner's domain."""
 
     contents: Contents
     material: Mapping[int, Material]
-    """By version number, 0 for the pending one. Leaving a ``with`` block wipes it."""
+    """The material by version number, with 0 for the pending version. It is wiped at the end of a ``with`` block."""
 
     def wipe(self) -> None:
         """Wipe the material."""
@@ -215,7 +220,7 @@ class Replication(Protocol):
         Raises:
             NotPinned: the module's configuration lacks the region.
             RecordError: the record is incomplete.
-            ServiceError: UnsupportedOperationException for a new replica in a region that demands less of its modules.
+            ServiceError: UnsupportedOperationException for a new replica in a region with weaker module requirements.
         """
 
     def read_contents(self, message: bytes, region: Region) -> Contents:
@@ -229,7 +234,7 @@ class Replication(Protocol):
     def read_message(self, message: bytes, region: Region) -> ReadMessage:
         """Verify and decrypt a message to this region.
 
-        Raises what ``read_contents`` raises, and:
+        Raises the errors of ``read_contents``, and:
             FormatError, NotAMember, SealError: the material is not for this module.
-            ServiceError: ThrottlingException if it has an RSA key, and another one was checked just before.
+            ServiceError: ThrottlingException if it has an RSA key, and the rate limit for validating those is exceeded.
         """

@@ -48,9 +48,9 @@ class Shared(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
 
 
 def shared(metadata: KeyMetadata) -> Shared | None:
-    """Return the shared properties as this key knows them; None for a key of one region.
+    """Return the shared properties as this key knows them; None for a single-Region key.
 
-    A replica lists pending material only if it has it, so that its primary does not promote it too early.
+    A replica lists pending material only if it has that material, so that its primary does not promote it too early.
     """
     related = metadata.multi_region
     if related is None:
@@ -74,11 +74,11 @@ def shared(metadata: KeyMetadata) -> Shared | None:
 
 
 def announced(before: KeyMetadata, after: KeyMetadata) -> KeyMetadata:
-    """Return ``after`` with the regions that have to acknowledge this change.
+    """Return ``after`` with the regions that must acknowledge this change marked as unacknowledged.
 
-    Every change of a key passes through here, so operations need not know which properties are shared. A change by the
-    primary, or by the key that was primary before, starts a new edition for all regions. A replica notifies only its
-    primary, when it ends or loses pending material.
+    Every change of a key passes through this function, so operations need not know which properties are shared. A
+    change by the primary, or by the key that was the primary until this change, starts a new edition for all regions. A
+    replica notifies only its primary, when it ends or loses pending material.
     """
     related = after.multi_region
     if related is None or before.multi_region is None:
@@ -103,9 +103,9 @@ def is_awaited(metadata: KeyMetadata) -> bool:
 
 
 def unacknowledged_end(metadata: KeyMetadata) -> Region | None:
-    """Return the primary's region while it has not acknowledged the end of this replica; else None.
+    """Return the primary's region if it has not yet acknowledged the end of this replica; otherwise None.
 
-    Until then the primary may still send the key's material here.
+    Until it does, the primary may still send the key's material to this region.
     """
     related = metadata.multi_region
     if related is None or not metadata.shredded or not metadata.is_replica:
@@ -119,7 +119,7 @@ def unlisted(region: Region, related: MultiRegion) -> MultiRegion:
 
 
 def lacks_versions(versions: Versions, of: Versions) -> bool:
-    """Whether ``versions`` lacks the newest of ``of``: its key was rolled back."""
+    """Whether ``versions`` is a strict prefix of ``reference``, which means that its key was rolled back."""
     ids, expected = ([version.material_id for version in listed] for listed in (versions, of))
     return len(ids) < len(expected) and ids == expected[: len(ids)]
 

@@ -19,23 +19,23 @@ from keystead.identifiers import AccountId, AliasName, Region, alias_arn
 
 RESERVED: Final = "alias/aws/"
 MAX_ALIASES: Final = 50
-"""Per key."""
 
 
 def want_for_create(request: CreateAliasRequest, account: AccountId, region: Region) -> Keys:
-    """Look up the target of a new alias; refuse invalid and reserved alias names."""
+    """Return the lookup for the target of a new alias; reject invalid and reserved alias names."""
     require_not_reserved(request.alias_name)
     return want_for_any(request, account, region)
 
 
 def require_not_reserved(name: str) -> None:
-    """Raise InvalidAliasNameException for the names of default keys, which services make for an account."""
+    """Raise InvalidAliasNameException for a name reserved for the default keys that services create for an account."""
+    # Stops a user from pointing a service's default alias at a key that the user controls.
     if name.startswith(RESERVED):
         raise ServiceError("InvalidAliasNameException", f"Aliases beginning with {RESERVED} are reserved.")
 
 
 def want_for_any(request: CreateAliasRequest, account: AccountId, region: Region) -> Keys:
-    """Look up the target of a new alias, which may have a reserved name; refuse invalid ones."""
+    """Return the lookup for the target of a new alias; reject invalid names, but allow reserved ones."""
     _require_alias_name(request.alias_name)
     if ":" in request.alias_name:  # the model's pattern allows it
         raise ServiceError("ValidationException", f"{request.alias_name} contains invalid characters for an alias")
@@ -43,13 +43,13 @@ def want_for_any(request: CreateAliasRequest, account: AccountId, region: Region
 
 
 def want_for_update(request: UpdateAliasRequest, account: AccountId, region: Region) -> Keys:
-    """Look up the alias's current key and its new one."""
+    """Return the lookup for the alias's current key and its new key."""
     current = Wanted(_alias_reference(request.alias_name, account, region), "none")
     return Keys((current, Wanted(_target_reference(request.target_key_id, account, region), "none")))
 
 
 def want_for_delete(request: DeleteAliasRequest, account: AccountId, region: Region) -> Keys:
-    """Look up the alias's key."""
+    """Return the lookup for the alias's key."""
     return Keys((Wanted(_alias_reference(request.alias_name, account, region), "none"),))
 
 
@@ -90,7 +90,7 @@ def update_alias(
 def delete_alias(
     context: OperationContext, request: DeleteAliasRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Delete an alias. Its key stays."""
+    """Delete an alias. Its key is not deleted."""
     (key,) = keys
     name = AliasName(request.alias_name)
     change = AliasChange(context.account, context.region, name, None, key.metadata.key_id)
@@ -98,7 +98,7 @@ def delete_alias(
 
 
 def new_alias(context: OperationContext, name: AliasName) -> KeyAlias:
-    """Return the alias as this request stores it."""
+    """Build the alias record that this request stores."""
     # Signatures are compared with `updated` (`require_signed_after_alias`). If the client's clock is ahead of the
     # module's, its earlier requests would otherwise look newer than the alias.
     signed = context.claims.signed
@@ -134,9 +134,10 @@ def _remove(key: OpenedKey, name: AliasName) -> tuple[KeyAlias, ...]:
 
 
 def _target_reference(text: str, account: AccountId, region: Region) -> references.KeyNamed:
-    """Return the target key; NotFoundException if it is named by an alias.
+    """Parse the reference to an alias's target key; raises NotFoundException if it is itself an alias.
 
-    Other operations raise InvalidArnException, which the service model does not declare for these two.
+    Other operations raise InvalidArnException here, but the service model does not declare that error for CreateAlias
+    and UpdateAlias.
     """
     reference = references.any_reference(text, account, region)
     if isinstance(reference, references.AliasNamed):

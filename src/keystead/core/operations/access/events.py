@@ -1,6 +1,6 @@
-"""LookupEvents: who used the keys of the caller's account (``spec/event-lookup.md``).
+"""LookupEvents: lists who used the keys of the caller's account (``spec/event-lookup.md``).
 
-A module only judges the request. The front end takes its permit to the event readers.
+A module only authorizes the request and issues a permit. The front end presents the permit to the event readers.
 """
 
 from math import ceil, floor
@@ -17,15 +17,15 @@ _SECOND: Final = 1_000
 
 
 class EventsPermitted(Shape, frozen=True, kw_only=True):
-    """What the front end gets in place of the answer."""
+    """The response that a module gives the front end in place of the events."""
 
     permit: bytes
 
 
 def page_of(request: LookupEventsRequest, account: str) -> EventPage:
-    """Return which events a request wants; InvalidTimeRangeException if it ends before it starts.
+    """Return the page of events that a request asks for; raises InvalidTimeRangeException for a reversed range.
 
-    Events are told with whole seconds, so they are compared like that.
+    Event times are reported in whole seconds, so they are compared in whole seconds too.
     """
     start = 0 if request.start_time is None else max(ceil(request.start_time), 0) * _SECOND
     end = FOREVER if request.end_time is None else min(floor(request.end_time) * _SECOND + _SECOND - 1, FOREVER)
@@ -40,6 +40,6 @@ def page_of(request: LookupEventsRequest, account: str) -> EventPage:
 def permit_lookup(
     context: OperationContext, request: LookupEventsRequest, _keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Permit whoever has this answer to read the page that the request is about, until its proof expires."""
+    """Issue a permit that lets its holder read the requested page of events until the request's proof expires."""
     permit = context.permit_events(page_of(request, context.account), context.claims.expires)
     return OperationResult(EventsPermitted(permit=permit))

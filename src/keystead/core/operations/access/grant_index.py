@@ -9,16 +9,16 @@ from keystead.core.policy.grants import ContextConstraint, Grant, operation_of
 from keystead.core.policy.principals import Principal, grantee
 
 STEP: Final = 16
-"""Bytes of grants that cost one step to read."""
+"""Decoding this many bytes of grants costs one step of the evaluation budget."""
 _NONE: Final[tuple[Grant, ...]] = ()
 _Named: TypeAlias = tuple[str, str]
 
 
 def principal_name(principal: str) -> str:
-    """Return a grant's principal as policies match it: the number of an account, otherwise the text itself.
+    """Return a grant's principal as policies match it: the account id for an account, otherwise unchanged.
 
     Raises:
-        ServiceError: MalformedPolicyDocumentException if it is not a principal, or is everyone.
+        ServiceError: MalformedPolicyDocumentException if the string is not a principal, or is ``*``.
     """
     named = grantee(principal)
     (name,) = named.names | named.accounts
@@ -26,7 +26,7 @@ def principal_name(principal: str) -> str:
 
 
 def grants_of(context: OperationContext, key: OpenedKey) -> tuple[KeyGrant, ...]:
-    """Return the grants of a key; ThrottlingException if the caller's account has read too many."""
+    """Decode a key's grants at the cost of the caller's account; raises ThrottlingException if it is over its rate."""
     written = key.attachment(GRANTS)
     context.authorizer.charge(context, len(written) // STEP)
     return read_grants(written)
@@ -38,7 +38,7 @@ def retiring_principals(attachment: bytes) -> frozenset[str]:
 
 
 class GrantIndex:
-    """The grants of one attachment. Grants to other principals add no cost to a decision."""
+    """An index of one key's grants, so that grants to other principals add no cost to a decision."""
 
     __slots__ = ("_by_name",)
 

@@ -1,6 +1,7 @@
-"""Grant tokens: they name a grant, are not secret, and give no permission by themselves (``spec/policy.md``, Grants).
+"""Grant tokens, which identify a grant (``spec/policy.md``, Grants). They are not secret and give no permission.
 
-A request with a token is evaluated against the stored record, not a cached one, so that a new grant works at once.
+A request with a grant token is evaluated against the stored record instead of a cached one, so that a new grant takes
+effect immediately.
 """
 
 from base64 import b64decode, b64encode
@@ -16,13 +17,12 @@ from keystead.primitives.labels import Label
 
 VERSION: Final = "1"
 GRANT_ID: Final = 64
-"""Hexadecimal digits of a grant id."""
 _PARTS: Final = 6
 _DIGITS: Final = frozenset("0123456789abcdef")
 
 
 class GrantToken(msgspec.Struct, frozen=True, gc=False):
-    """The grant that a token names."""
+    """The contents of a grant token."""
 
     account: AccountId
     """The account of the key."""
@@ -39,7 +39,7 @@ class GrantToken(msgspec.Struct, frozen=True, gc=False):
 
 
 def decode(text: str) -> GrantToken:
-    """Return the decoded token; InvalidGrantTokenException if it is malformed."""
+    """Decode a grant token; raises InvalidGrantTokenException if it is malformed."""
     try:
         parts = b64decode(text, validate=True).decode("ascii").split("/")
     except ValueError as error:
@@ -55,7 +55,7 @@ def decode(text: str) -> GrantToken:
 
 
 def is_grant_id(text: str) -> bool:
-    """Whether the text has the form of a grant id."""
+    """Whether the string has the format of a grant id."""
     return len(text) == GRANT_ID and _DIGITS.issuperset(text)
 
 
@@ -65,12 +65,12 @@ def new_grant_id(account: AccountId, key_id: KeyId, proof: bytes) -> str:
 
 
 def call_of(proof: bytes) -> str:
-    """Derive the ``call`` of a grant token from the proof of its request."""
+    """Derive the ``call`` field of a grant token from the proof of its request."""
     return labelled_digest(Label.GRANT_TOKEN, proof).hex()
 
 
 def require_grant_tokens(request: Shape) -> None:
-    """Raise if a grant token is malformed. Tokens of other keys and of retired grants are ignored."""
+    """Raise an error if a grant token is malformed. Tokens for other keys and for retired grants are ignored."""
     for text in getattr(request, "grant_tokens", None) or ():
         decode(text)
 

@@ -35,7 +35,7 @@ from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, Region, root_arn
 
 MAX_GRANTS_SIZE: Final = 512 * 1024
-"""Maximum bytes of all grants of one key: some 2,000 ordinary ones."""
+"""Total size of one key's grants; enough for about 2,000 typical grants."""
 _OF_ANY: Final = frozenset({"CreateGrant", "DescribeKey", "RetireGrant"})
 _PUBLIC: Final = _OF_ANY | {"GetPublicKey"}
 _ENCRYPTING: Final = frozenset({"Decrypt", "Encrypt", "ReEncryptFrom", "ReEncryptTo"})
@@ -62,7 +62,7 @@ _PRINCIPALS: Final = frozenset({"GranteePrincipal", "RetiringPrincipal"})
 
 
 def want_for_retire(request: shapes.RetireGrantRequest, account: AccountId, region: Region) -> Keys:
-    """Look up the key of the grant, which a grant token or a key id and grant id identify."""
+    """Return the lookup for the key of a grant, which is identified by a grant token or by key id and grant id."""
     by_id = request.key_id is not None
     if by_id is (request.grant_token is not None) or by_id is (request.grant_id is None):
         raise ServiceError("ValidationException", "Specify either GrantToken, or KeyId and GrantId.")
@@ -71,7 +71,7 @@ def want_for_retire(request: shapes.RetireGrantRequest, account: AccountId, regi
         return Keys((Wanted(key_reference(request.key_id, account, region), "none"),))
     token = decode(request.grant_token or "")
     if token.region != region:
-        raise ServiceError("InvalidGrantTokenException", "The grant token is of another region.")
+        raise ServiceError("InvalidGrantTokenException", "The grant token is for a different Region.")
     return Keys((Wanted(KeyNamed(token.account, token.region, token.key_id), "none"),))
 
 
@@ -123,7 +123,7 @@ def list_grants(
 
 
 def rename_principals(answer: dict[str, Any], rename: Rename) -> dict[str, Any]:
-    """Return a list of grants with the principals renamed."""
+    """Return a response that lists grants, with their principals renamed."""
 
     def shown(grant: dict[str, Any]) -> dict[str, Any]:
         return grant | {member: rename(grant[member]) for member in _PRINCIPALS & grant.keys()}
@@ -134,7 +134,7 @@ def rename_principals(answer: dict[str, Any], rename: Rename) -> dict[str, Any]:
 def revoke_grant(
     context: OperationContext, request: shapes.RevokeGrantRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Delete a grant, as the key policy allows. Exempt from throttling, so that nobody can prevent it."""
+    """Delete a grant, as the key policy allows. Reading the grants is not throttled, so nobody can block this."""
     (key,) = keys
     grants = read_grants(key.attachment(GRANTS))
     grant = _find(grants, request.grant_id)
@@ -144,7 +144,7 @@ def revoke_grant(
 def retire_grant(
     context: OperationContext, request: shapes.RetireGrantRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Delete a grant, as the grant itself allows. Key policies do not apply."""
+    """Delete a grant, authorized by the grant itself. Key policies do not apply."""
     (key,) = keys
     named = request.grant_id if request.grant_token is None else decode(request.grant_token).grant_id
     grants = grants_of(context, key)
@@ -186,9 +186,10 @@ def _require_grantable(metadata: KeyMetadata, request: shapes.CreateGrantRequest
 
 
 def principal_arn(arn: str) -> str:
-    """Return the text if it is a principal's ARN; otherwise InvalidArnException.
+    """Return ``arn`` if it is the ARN of a principal; otherwise raise InvalidArnException.
 
-    Refuses other forms that policies accept, because a condition on ``kms:GranteePrincipal`` would not match them.
+    Policies accept other forms too, such as account ids. Grants do not, because a caller could use such a form to
+    bypass a condition on ``kms:GranteePrincipal``.
     """
     try:
         principal_name(arn)
@@ -200,9 +201,10 @@ def principal_arn(arn: str) -> str:
 
 
 def _existing_principal(context: OperationContext, arn: str) -> str:
-    """Return the unique id of a principal, which grants store; InvalidArnException if it does not exist."""
+    """Return the unique id that grants store for a principal; raises InvalidArnException if it does not exist."""
     if principal_name(principal_arn(arn)) not in context.claims.existing:
         raise _invalid_principal(arn)
+    # With the unique id, a principal that is deleted and created again under the same name does not inherit the grant.
     return context.claims.existing.get(arn, arn)
 
 
@@ -212,17 +214,19 @@ def _invalid_principal(arn: str) -> ServiceError:
 
 def _constraint(metadata: KeyMetadata, constraints: shapes.GrantConstraints | None) -> GrantConstraint | None:
     if constraints is not None and constraints.source_arn is not None:
-        raise ServiceError("ValidationException", "SourceArn needs a service principal, which is not supported.")
+        raise ServiceError(
+            "ValidationException", "SourceArn is not supported, because it requires a service principal."
+        )
     constraint = constraint_of(constraints)
     if constraint is None:
         return None
     if metadata.spec != SYMMETRIC:
-        raise ServiceError("ValidationException", "Only grants on symmetric encryption keys have constraints.")
+        raise ServiceError("ValidationException", "Grant constraints are valid only for symmetric encryption keys.")
     return GrantConstraint(constraint.kind, tuple(sorted(constraint.pairs.items())))
 
 
 def _is_equivalent(grant: KeyGrant, new: KeyGrant) -> bool:
-    """Whether two grants differ in nothing but id and creation date."""
+    """Whether two grants are identical except for their id and creation date."""
     return (grant.issuer, grant.grantee, grant.retiring, grant.operations, grant.constraint, grant.name) == (
         new.issuer,
         new.grantee,
@@ -247,7 +251,7 @@ def _matches(request: shapes.ListGrantsRequest, grant: KeyGrant) -> bool:
 
 
 def entry(metadata: KeyMetadata, grant: KeyGrant) -> shapes.GrantListEntry:
-    """Return the list entry of a grant."""
+    """Build the entry for a grant in a ListGrants or ListRetirableGrants response."""
     return shapes.GrantListEntry(
         key_id=metadata.arn,
         grant_id=grant.grant_id,

@@ -1,7 +1,7 @@
-"""CheckPermissions: whether the caller may do certain things with a key, and why not.
+"""CheckPermissions: reports whether the caller may perform given actions on a key, and why not.
 
-Nothing is done, so what a policy tests of a request counts as absent. Nobody can ask about others: there is no proof in
-their names.
+The actions are not performed, so condition keys that come from request parameters count as absent. Callers can check
+only their own permissions, because there is no proof for any other principal.
 """
 
 from keystead.core.keys.record import OpenedKey

@@ -19,7 +19,7 @@ from keystead.core.protocols.aws_json import shapes
 from keystead.errors import ServiceError
 
 SHARED: Final = "AWS_RAM"
-"""The policy that AWS Resource Access Manager attaches to shared keys. No key has it here."""
+"""The policy that AWS Resource Access Manager attaches to shared keys. No key in Keystead has it."""
 
 
 def named_principals(
@@ -39,7 +39,7 @@ def get_key_policy(
 
 
 def rename_principals(answer: dict[str, Any], rename: Rename) -> dict[str, Any]:
-    """Return the answer of GetKeyPolicy with the principals renamed."""
+    """Return a GetKeyPolicy response with its principals renamed."""
     return answer | {"Policy": rename_in_policy(answer["Policy"], rename)}
 
 
@@ -57,9 +57,9 @@ def put_key_policy(
 
 
 def acceptable_policy(context: OperationContext, key: OpenedKey, policy: str, *, bypass: bool | None) -> AdmittedPolicy:
-    """Return a new policy in its stored form.
+    """Validate a new key policy, and return it in its stored form.
 
-    Raises ServiceError if it is invalid, or if it would lock the caller out and ``bypass`` is not set.
+    Raises ServiceError if the policy is invalid, or if it would lock the caller out and ``bypass`` is not set.
     """
     following = shapes.PutKeyPolicyRequest(key_id=key.metadata.key_id, policy=policy)
     access = ResourceAccess(
@@ -74,7 +74,7 @@ def acceptable_policy(context: OperationContext, key: OpenedKey, policy: str, *,
 def list_key_policies(
     _context: OperationContext, request: shapes.ListKeyPoliciesRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """List the names of the key's policies. There is always one."""
+    """List the names of the key's policies. There is always exactly one."""
     (key,) = keys
     names, marker = page("ListKeyPolicies", key.metadata.key_id, [NAME], str, request.limit, request.marker)
     return OperationResult(

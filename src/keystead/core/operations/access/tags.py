@@ -17,7 +17,7 @@ _SIGNS: Final = "_.:/=+-@"
 
 
 def acceptable_tags(tags: Sequence[shapes.Tag]) -> tuple[KeyTag, ...]:
-    """Return the tags of a request; TagException if there are too many, duplicates, or invalid or reserved ones."""
+    """Validate and return a request's tags; raises TagException for too many, duplicate, invalid or reserved tags."""
     _require_tag_count(tags)  # first, because it is cheap
     _require_not_reserved(tag.tag_key for tag in tags)
     if not all(_is_allowed(character) for tag in tags for character in tag.tag_key + tag.tag_value):
@@ -51,7 +51,7 @@ def untag_resource(
 def list_resource_tags(
     _context: OperationContext, request: shapes.ListResourceTagsRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """List the tags by key."""
+    """List the key's tags, sorted by tag key."""
     (key,) = keys
     tags = read_tags(key.attachment(TAGS))
     shown, marker = page(
@@ -68,7 +68,7 @@ def _change_tags(context: OperationContext, key: OpenedKey, tags: tuple[KeyTag, 
 
 
 def _is_allowed(character: str) -> bool:
-    """Whether a tag may contain the character: a Unicode letter, number or separator, or one of ``_SIGNS``."""
+    """Whether the character is a Unicode letter, number or separator, or is in ``_ALLOWED_PUNCTUATION``."""
     return character in _SIGNS or category(character)[0] in "LNZ"
 
 

@@ -1,1 +1,1 @@
-"""Operations on the life cycle of a key: creation, state, rotation, import, replication, suspension, end."""
+"""Key life cycle operations: creation, state, rotation, import, replication, suspension, deletion, shredding."""

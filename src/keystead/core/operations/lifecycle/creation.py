@@ -27,28 +27,28 @@ _EXTERNAL: shapes.OriginType = "EXTERNAL_KEY_STORE"
 
 
 def check_key_store_members(request: shapes.CreateKeyRequest, spec: shapes.KeySpec, origin: shapes.OriginType) -> None:
-    """Raise unless the members about key stores fit the origin and key spec.
+    """Check that CustomKeyStoreId and XksKeyId are consistent with the origin and key spec.
 
-    Raises ServiceError: ValidationException, UnsupportedOperationException.
+    Raises ValidationException or UnsupportedOperationException.
     """
     stored = origin in STORES
     if stored is (request.custom_key_store_id is None):
-        needs = "needs a" if stored else "allows no"
+        needs = "requires a" if stored else "does not allow a"
         raise ServiceError("ValidationException", f"Origin {origin} {needs} CustomKeyStoreId.")
     if (origin == _EXTERNAL) is (request.xks_key_id is None):
-        needs = "needs an" if origin == _EXTERNAL else "allows no"
+        needs = "requires an" if origin == _EXTERNAL else "does not allow an"
         raise ServiceError("ValidationException", f"Origin {origin} {needs} XksKeyId.")
     if stored and (spec != SYMMETRIC or request.multi_region):
         raise ServiceError(
             "UnsupportedOperationException",
-            "A custom key store has symmetric encryption keys of a single Region only.",
+            "Custom key stores support only single-Region symmetric encryption keys.",
         )
 
 
 def key_in_store(context: OperationContext, request: shapes.CreateKeyRequest, metadata: KeyMetadata) -> StoreKey | None:
-    """Return the key in a custom key store that backs the new key; None for other origins.
+    """Create or bind the key in a custom key store that backs the new KMS key; None for other origins.
 
-    Raises what ``KeyStores.response_to`` raises, and FormatError for a key in another key store.
+    Raises the errors of ``KeyStores.get_response``, and FormatError if the returned key is in a different key store.
     """
     if request.custom_key_store_id is None:
         return None
@@ -63,19 +63,21 @@ def key_in_store(context: OperationContext, request: shapes.CreateKeyRequest, me
         content=metadata.origin.encode,
     )
     place = STORE_KEYS.decode(context.key_stores.response_to(context, action).content)
-    if place.store != request.custom_key_store_id:  # such as the domain's own, which no use would need the owner for
-        raise FormatError("the key store service answered with a key in another key store")
+    # Stops a compromised key store service from naming another store, such as the domain's own HSMs, where the key
+    # could be used without the customer's key store.
+    if place.store != request.custom_key_store_id:
+        raise FormatError("the key store service returned a key in a different key store")
     return place
 
 
 def _key_in_own_hsms(context: OperationContext, metadata: KeyMetadata) -> StoreKey:
-    """Return the place of a key that is to be in the domain's own hardware security modules; raises ServiceError."""
+    """Return the backing key for a key in the domain's own hardware security modules; raises ServiceError."""
     if metadata.origin == _EXTERNAL:
-        raise ServiceError("ValidationException", "The Origin of a key in this key store is AWS_CLOUDHSM.")
+        raise ServiceError("ValidationException", "Origin must be AWS_CLOUDHSM for a key in this key store.")
     if not all(member.device_key for member in context.domain.members):
         raise ServiceError(
             "CustomKeyStoreNotFoundException",
-            "The security modules of this service are not all hardware security modules with domain keys.",
+            "This key store is available only if every security module keeps its domain keys in an HSM.",
         )
     return StoreKey(store=OWN_HSMS, key=metadata.key_id)
 
@@ -83,9 +85,9 @@ def _key_in_own_hsms(context: OperationContext, metadata: KeyMetadata) -> StoreK
 def create_key(
     context: OperationContext, request: shapes.CreateKeyRequest, _keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Create a key, with fresh material unless it is to be imported.
+    """Create a key, with new material unless the material will be imported.
 
-    The id derives from the request's proof, so that a replayed request cannot create a second key.
+    The key id is derived from the request's proof, so that a replayed request cannot create a second key.
     """
     spec, usage, origin = _supported(request)
     tags = write_tags(acceptable_tags(request.tags or []))
@@ -130,7 +132,7 @@ def new_policy(
     metadata: KeyMetadata,
     tags: bytes,
 ) -> AdmittedPolicy:
-    """Return the validated policy of a new key, by default the default key policy."""
+    """Return the validated policy from the request, or the default key policy if the request has none."""
     if request.policy is None:
         return AdmittedPolicy(default_policy(context.account))
     key = OpenedKey(replace(metadata, tags=attachment_digest(tags)), b"", {}, {TAGS: tags})
@@ -138,9 +140,9 @@ def new_policy(
 
 
 def new_key_id(account: AccountId, region: Region, proof: Claims, *, multi_region: bool) -> KeyId:
-    """Derive a new key's id from the request's proof: a UUID of version 7 (RFC 9562, section 5.7).
+    """Derive a new key's id from the request's proof: a version 7 UUID (RFC 9562, section 5.7).
 
-    It begins with the proof's time, so new keys are stored next to each other, however many others there are.
+    The id starts with the proof's time, so new keys are adjacent in the database index, however many keys there are.
     """
     digest = labelled_digest(Label.KEY_ID, account.encode(), region.encode(), proof.id)
     raw = bytearray(proof.issued.to_bytes(6, "big") + digest[:10])

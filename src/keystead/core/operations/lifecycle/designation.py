@@ -1,7 +1,7 @@
-"""Keystead.CreateKey and Keystead.Encrypt: callers name keys and their material (``spec/designated-material.md``).
+"""Keystead.CreateKey and Keystead.Encrypt, in which callers name keys and their material.
 
-Only the newest material of a key is designated to encrypt. A caller who names an older one is refused, instead of being
-served under another one than he believes.
+Only the newest material of a key is designated to encrypt. A request that names older material is rejected, rather than
+silently served with different material than the caller expects (``spec/designated-material.md``).
 """
 
 import re
@@ -32,11 +32,11 @@ from keystead.identifiers import AccountId, AliasName, Region
 
 SUPERSEDED: Final = "KeyMaterialSupersededException"
 _ID: Final = re.compile(r"[0-9a-f]{64}")
-"""Form of the ids that key material has without a caller."""
+"""The format of generated key material ids, which callers cannot use as names."""
 
 
 class NewMaterial(Shape, frozen=True, kw_only=True):
-    """Requests new material within another operation."""
+    """An internal request to create new key material as a step of another operation."""
 
     key_id: str
     key_material_id: str | None
@@ -49,9 +49,9 @@ def encrypt_under(
     request: extension.DesignatedEncryptRequest,
     keys: tuple[OpenedKey, ...],
 ) -> OperationResult:
-    """Encrypt under the material that the request names; create it first if there is none of that name.
+    """Encrypt with the material that the request names, creating it first if no material has that name.
 
-    ``encrypt`` and ``rotate`` are the rows of Encrypt and RotateKeyOnDemand, whose permissions these steps need.
+    ``encrypt`` and ``rotate`` are the table rows of Encrypt and RotateKeyOnDemand, whose permissions these steps need.
     """
     plain = EncryptRequest(
         key_id=of_name(str(request.key_id)), plaintext=request.plaintext, encryption_context=request.encryption_context
@@ -75,9 +75,9 @@ def create_named(
     request: extension.CreateNamedKeyRequest,
     keys: tuple[OpenedKey, ...],
 ) -> OperationResult:
-    """Create a key of this name; if there is one, create new material for it.
+    """Create a key with the requested name; if such a key exists, create new material for it.
 
-    ``create``, ``check_alias`` and ``rotate`` are rows of CreateKey, CreateAlias and RotateKeyOnDemand.
+    ``create``, ``check_alias`` and ``rotate`` are the table rows of CreateKey, CreateAlias and RotateKeyOnDemand.
     """
     alias = AliasName(f"{ALIAS}{request.key_id}")
     if keys:
@@ -87,7 +87,7 @@ def create_named(
         change = _change_of(perform_unrecorded(rotate, context, material, keys))
         if request.policy is not None:
             _require_same_policy(context, keys[0], request.policy, alias)
-        if request.key_material_id in material_names(metadata.newest):  # the answer to an earlier request was lost
+        if request.key_material_id in material_names(metadata.newest):  # a retry after a lost response
             return OperationResult(_named(metadata))
         if request.key_material_id and _has_material(metadata, request.key_material_id):
             raise _superseded(metadata, request.key_material_id)
@@ -101,7 +101,7 @@ def create_named(
 def _require_same_policy(context: OperationContext, key: OpenedKey, policy: str, alias: AliasName) -> None:
     """Raise AlreadyExistsException unless the key has this policy, and the signers that the policy names.
 
-    Another user may have taken the name first. The caller would then encrypt under a key that this user controls.
+    This stops name squatting: if another user created the name first, the caller would encrypt under that user's key.
     """
     requested = acceptable_policy(context, key, policy, bypass=True)
     # Parsed policies are compared, so that white space and the order of JSON members do not matter.
@@ -123,11 +123,11 @@ def create_with_alias(
     inherited: Mapping[str, bytes] = NOTHING,
     successor_of: KeyMetadata | None = None,
 ) -> Change:
-    """Return the change that creates a key with an alias.
+    """Return the change that creates a key together with an alias.
 
-    ``material`` is the name of its material, ``inherited`` has attachments that replace its own, and ``successor_of``
-    is the key that these are from, whose signers it has too. Only a service that acts for a customer can give an alias
-    a reserved name.
+    ``material`` is the name of the key's material. ``inherited`` holds attachments that replace the new key's own.
+    ``successor_of`` is the key that they come from; the new key also gets its signers. Only a service that acts for a
+    customer can use a reserved alias name.
     """
     if not context.claims.is_forwarded:
         require_not_reserved(alias)
@@ -151,14 +151,14 @@ def create_with_alias(
 
 
 def want_for_encrypt(request: extension.DesignatedEncryptRequest, account: AccountId, region: Region) -> Keys:
-    """Look up the key; ValidationException if the request names none, and the caller has no default key."""
+    """Return the lookup for the key; raises ValidationException without a key id or a default key."""
     if request.key_id is None:
         raise null_at("keyId")
     return Keys((Wanted(any_reference(of_name(request.key_id), account, region), "newest"),))
 
 
 def want_named(request: extension.CreateNamedKeyRequest, account: AccountId, region: Region) -> KeyIfAny:
-    """Look up the key that has the name."""
+    """Return the lookup for the key that has the requested name, if there is one."""
     return KeyIfAny(AliasNamed(account, region, AliasName(f"{ALIAS}{request.key_id}")))
 
 
@@ -176,16 +176,16 @@ def designate(context: OperationContext, request: NewMaterial, keys: tuple[Opene
     if key.metadata.origin == EXTERNAL or key.metadata.multi_region is not None:
         raise ServiceError(
             "UnsupportedOperationException",
-            "Callers cannot name the material of keys with imported material, or of multi-Region keys.",
+            "Named key material is not supported for multi-Region keys or for keys with imported material.",
         )
     return OperationResult(None, Change((rotated(context, key, request.key_material_id or ""),)))
 
 
 def _is_designated(metadata: KeyMetadata, request: extension.DesignatedEncryptRequest) -> bool:
-    """Return whether the newest material is the one that is wanted, and False if that has to be created.
+    """Return True if the request asks for the newest material, and False if the material has to be created.
 
-    Raises ServiceError: KeyMaterialSupersededException if the wanted one is older, or the caller is wrong about the
-    newest; NotFoundException, ValidationException.
+    Raises KeyMaterialSupersededException if it asks for older material or is wrong about which material is the newest;
+    also NotFoundException and ValidationException.
     """
     wanted, newest = request.key_material_id, metadata.newest
     if wanted is None or wanted in material_names(newest):
@@ -195,7 +195,8 @@ def _is_designated(metadata: KeyMetadata, request: extension.DesignatedEncryptRe
     if request.current_key_material_id is None:
         raise ServiceError(
             "NotFoundException",
-            f"{metadata.arn} has no key material {wanted}. To create it, name the current one in CurrentKeyMaterialId.",
+            f"{metadata.arn} has no key material {wanted}. "
+            "To create it, set CurrentKeyMaterialId to the key's current material.",
         )
     _require_new(wanted)
     if request.current_key_material_id not in material_names(newest):
@@ -204,13 +205,13 @@ def _is_designated(metadata: KeyMetadata, request: extension.DesignatedEncryptRe
 
 
 def _require_new(name: str | None) -> None:
-    """Raise ValidationException for a name that key material could get by itself."""
+    """Raise ValidationException for a name that could collide with a generated key material id."""
     if name and _ID.fullmatch(name):
-        raise invalid("64 hexadecimal digits are reserved for the ids of key material")
+        raise invalid("Names of 64 hexadecimal digits are reserved for key material IDs")
 
 
 def material_names(version: KeyVersion) -> tuple[str, ...]:
-    """Return the id of a version's material, and the name that a caller gave it."""
+    """Return the name that a caller gave a version's material, if any, followed by the material's id."""
     identifier = version.material_id.hex()
     return (version.description, identifier) if version.description else (identifier,)
 
@@ -222,7 +223,7 @@ def _has_material(metadata: KeyMetadata, name: str) -> bool:
 def _superseded(metadata: KeyMetadata, named: str) -> ServiceError:
     newest = material_names(metadata.newest)[0]
     return ServiceError(
-        SUPERSEDED, f"The key material {named} of {metadata.arn} is not designated to encrypt: {newest} is."
+        SUPERSEDED, f"Key material {named} of {metadata.arn} is not current. The current key material is {newest}."
     )
 
 

@@ -19,15 +19,14 @@ from keystead.core.tokens.import_token import LIFETIME, ImportClaims
 from keystead.errors import FormatError, RetiredKey, SealError, ServiceError
 
 LONGEST: Final = 365 * 86_400_000
-"""Maximum validity of imported material, in milliseconds."""
 EXPIRES: Final = "KEY_MATERIAL_EXPIRES"
 _RSA_OAEP: Final = "RSAES_OAEP"
 _TOO_LARGE: Final = frozenset((("ECC_NIST_P521", "RSA_2048"),))
-"""Key specs whose material does not fit directly under a wrapping key of this spec."""
+"""Pairs of key spec and wrapping key spec for which the material does not fit in one RSA-OAEP block."""
 _FIRST: Final = 1
 
 NumberAndFormer: TypeAlias = tuple[int, KeyVersion | None]
-"""The version number of the material, and its former version if it was imported before."""
+"""The version number for the material, and the existing version if the material was imported before."""
 
 
 def get_parameters_for_import(
@@ -51,9 +50,9 @@ def get_parameters_for_import(
 def import_key_material(
     context: OperationContext, request: shapes.ImportKeyMaterialRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Import key material: the first, a former one again, or a symmetric key's next one, current after rotation.
+    """Import a key's first material, reimport earlier material, or import a symmetric key's next material.
 
-    Enables the key once none of its material is missing.
+    The next material becomes current when the key is rotated. The key is enabled once none of its material is missing.
     """
     (key,) = keys
     require_imported_origin(key.metadata)
@@ -78,7 +77,7 @@ def import_key_material(
 def delete_imported_key_material(
     context: OperationContext, request: shapes.DeleteImportedKeyMaterialRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Delete imported material, by default the current one. The key is unusable until it is imported again."""
+    """Delete imported material, by default the current one. The key is unusable until that is imported again."""
     (key,) = keys
     require_imported_origin(key.metadata)
     version = _material_to_delete(key.metadata, request)
@@ -137,6 +136,7 @@ def _open_token(
         raise ServiceError("ExpiredImportTokenException") from error
     except (FormatError, SealError) as error:
         raise ServiceError("InvalidImportTokenException") from error
+    # Limits the time for which a captured import token and its wrapped material can be replayed.
     if token.claims.expires <= context.now:
         token.private_key.wipe()
         raise ServiceError("ExpiredImportTokenException")
@@ -157,25 +157,25 @@ def _unwrap(
 def _version_number(
     metadata: KeyMetadata, request: shapes.ImportKeyMaterialRequest, material: bytes
 ) -> NumberAndFormer:
-    """Return the version of the material; IncorrectKeyMaterialException if it must not be imported like this."""
+    """Return the version to import the material as; raises IncorrectKeyMaterialException if it does not fit."""
     before = next((version for version in metadata.materials if version.material_id == material), None)
     if request.import_type == "NEW_KEY_MATERIAL" and request.key_material_id:
         raise _invalid("A key material id must not be set if the ImportType is NEW_KEY_MATERIAL")
     if request.key_material_id not in (None, material.hex()):
-        raise _incorrect(f"The key material is not the one with id {request.key_material_id}.")
+        raise _incorrect(f"The key material does not match KeyMaterialId {request.key_material_id}.")
     if request.import_type == "NEW_KEY_MATERIAL" or not (request.import_type or metadata.versions):
         if metadata.is_replica:
-            raise _incorrect(f"The key material was not imported into the primary key of {metadata.arn}.")
+            raise _incorrect(f"New key material must first be imported into the primary key of {metadata.arn}.")
         return _new_version_number(metadata, before, material), None
     if before is None:
-        raise _incorrect(f"The key material was not imported into {metadata.arn} before.")
+        raise _incorrect(f"The key material does not match any that was previously imported into {metadata.arn}.")
     return before.number, before
 
 
 def _new_version_number(metadata: KeyMetadata, before: KeyVersion | None, material: bytes) -> int:
     """Return the version number of new material: the first, or pending until the key is rotated."""
     if before is not None:
-        raise _incorrect(f"The key material was imported into {metadata.arn} before.")
+        raise _incorrect(f"The key material was already imported into {metadata.arn}.")
     if metadata.pending is not None:
         raise ServiceError(
             "KMSInvalidStateException",

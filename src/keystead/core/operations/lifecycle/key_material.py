@@ -1,4 +1,4 @@
-"""Keystead.ListKeyMaterials and EndKeyMaterial: end one compromised version alone (``spec/ending-material.md``)."""
+"""Keystead.ListKeyMaterials and EndKeyMaterial, which destroys one key version (``spec/ending-material.md``)."""
 
 from keystead.core.domain.state import DomainState
 from keystead.core.keys.description import seconds
@@ -41,9 +41,9 @@ def list_key_materials(
 def end_key_material(
     context: OperationContext, request: extension.EndKeyMaterialRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Remove the material of an older version for good. Nothing that it encrypted can be decrypted again.
+    """Permanently remove the material of an older version. Nothing that it encrypted can be decrypted again.
 
-    The caller has to know its last use. A repeated request changes nothing.
+    The request must state the version's last use. A repeated request changes nothing.
     """
     (key,) = keys
     metadata = key.metadata
@@ -53,7 +53,7 @@ def end_key_material(
     if metadata.origin != CREATED_HERE or metadata.multi_region is not None:
         raise ServiceError(
             "UnsupportedOperationException",
-            "Only keys of one Region with material that was generated here can end one of their key materials.",
+            "EndKeyMaterial is supported only for single-Region keys with Origin AWS_KMS.",
         )
     change = None
     if version.is_there:
@@ -67,16 +67,20 @@ def end_key_material(
 
 
 def _require_known(metadata: KeyMetadata, version: KeyVersion, request: extension.EndKeyMaterialRequest) -> None:
-    """Raise ServiceError, KMSInvalidStateException, for the newest version and for one with another last use."""
+    """Raise KMSInvalidStateException for the newest version, or if LastUsedDate is not the version's last use.
+
+    The date check keeps a caller from destroying material that has been used since the caller last looked.
+    """
     if version is metadata.newest:
         raise ServiceError(
-            "KMSInvalidStateException", f"{metadata.arn} encrypts with this key material. Rotate the key first."
+            "KMSInvalidStateException", f"This is the current key material of {metadata.arn}. Rotate the key first."
         )
     used = next((use.used for use in metadata.old_uses if use.version == version.number), 0)
     if int(request.last_used_date or 0) != used // 1000:  # clients leave out the fraction of a second
         raise ServiceError(
             "KMSInvalidStateException",
-            "LastUsedDate is not when the key material was last used. See ListKeyMaterials, and who still uses it.",
+            "LastUsedDate does not match the last use of the key material. "
+            "Call ListKeyMaterials for the date, and check whether the material is still in use.",
         )
 
 

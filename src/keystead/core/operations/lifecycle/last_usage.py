@@ -1,6 +1,7 @@
 """GetKeyLastUsage, and the recording of uses in key metadata.
 
-A use is recorded at most once per ``GRAIN``, so the reported time may be that much too early, never too late.
+A use is recorded at most once per ``LAST_USED_RESOLUTION_MS``, so the reported time may be that much too early, but is
+never too late.
 """
 
 from contextlib import suppress
@@ -20,13 +21,13 @@ from keystead.errors import NeedsHigherLevel, NotReady
 TRACKED: Final[frozenset[str]] = frozenset(get_args(shapes.KeyLastUsageTrackingOperation))
 """Operations that count as uses of a key."""
 _LEVEL: Final = 2
-"""Format level of metadata with uses of older versions."""
+"""The format level needed to record the uses of older versions."""
 
 
 def get_key_last_usage(
     _context: OperationContext, _request: shapes.GetKeyLastUsageRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Return when and for what the key was last used since its creation."""
+    """Return the time and the operation of the key's last recorded use."""
     (key,) = keys
     metadata = key.metadata
     created = seconds(metadata.created)
@@ -43,9 +44,9 @@ def get_key_last_usage(
 def with_last_use(
     operation: str, context: OperationContext, keys: tuple[OpenedKey, ...], result: OperationResult
 ) -> OperationResult:
-    """Return the result with the use recorded in the metadata of keys whose last recorded use is old enough.
+    """Add changes to the result that record this use, for each key whose last recorded use is old enough.
 
-    The result may create other keys, but must not change these.
+    ``result`` may create other keys, but must not change any of ``keys``.
     """
     # By id, because a request may name one key twice.
     changes = [
@@ -66,7 +67,7 @@ def _is_stale(context: OperationContext, used: int) -> bool:
 def _old_uses(
     operation: str, context: OperationContext, metadata: KeyMetadata, result: OperationResult
 ) -> dict[str, Any]:
-    """Return the field change that records which older versions were used; empty if these uses are recorded."""
+    """Return the metadata change that records uses of older versions; empty if they are already recorded."""
     if not result.old_versions:
         return {}
     known = {use.version: use for use in metadata.old_uses}
@@ -80,7 +81,7 @@ def _old_uses(
 
 
 def _may_record(context: OperationContext, metadata: KeyMetadata) -> bool:
-    """Whether older versions of Keystead need not read the key any more. A use must not fail for them."""
+    """Whether the format level allows recording uses of older versions. If not, the use itself must still succeed."""
     if format_level(metadata) >= _LEVEL:
         return True
     with suppress(NeedsHigherLevel, NotReady):

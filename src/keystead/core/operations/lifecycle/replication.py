@@ -1,8 +1,8 @@
 """ReplicateKey and UpdatePrimaryRegion, in which the modules of two regions exchange replication messages.
 
-A module of each domain authorizes the customer's request with a proof of its own. The outcome is a single change: a new
-replica, or a primary key that steps down. Related keys synchronize the rest (``core.replication``), so that a front end
-that loses messages leaves no operation half done.
+A module of each domain authorizes the customer's request with its own proof. The outcome is a single change: a new
+replica, or a primary key that steps down. The related keys then synchronize everything else (``core.replication``), so
+no operation stays half done if a front end loses messages.
 """
 
 from msgspec.structs import replace
@@ -29,7 +29,7 @@ from keystead.identifiers import AccountId, Region, parse_arn
 
 
 def replica_exists() -> ServiceError:
-    """Return the error for a region that has a replica, or one whose end the primary does not know of yet."""
+    """Return the error for a region that has a replica, or had one whose end is not fully acknowledged yet."""
     return ServiceError(
         "AlreadyExistsException", "You can create only one replica of each primary key in each AWS Region."
     )
@@ -38,9 +38,9 @@ def replica_exists() -> ServiceError:
 def offer_replica(
     context: OperationContext, request: shapes.ReplicateKeyRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Send the key to the replica's region, after recording that its material goes there.
+    """Record that the key's material goes to the replica's region, and return the message that carries it.
 
-    A new replica may replace one that was shredded, once the primary key knows of that.
+    A new replica may replace a shredded one, once the primary key knows that it was shredded.
     """
     (key,) = keys
     metadata, region = key.metadata, Region(request.replica_region)
@@ -57,20 +57,20 @@ def offer_replica(
 
 
 def want_former(request: shapes.ReplicateKeyRequest, account: AccountId, region: Region) -> KeyIfAny:
-    """Look up a former replica in this region."""
+    """Return the lookup for a former replica in this region, if there is one."""
     return KeyIfAny(_related_key(request.key_id, account, region))
 
 
 def make_replica(
     create: Operation, context: OperationContext, request: shapes.ReplicateKeyRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Create a replica: id and material of its primary, and its own policy, tags and description.
+    """Create a replica with the id and material of its primary, and its own policy, tags and description.
 
-    Its state is Creating until the primary lists it. It may replace a shredded replica, but no other key. ``create`` is
-    a row of CreateKey, with the permissions that this needs.
+    The replica's state is Creating until the primary lists it. It may replace a shredded replica, but no other key.
+    ``create`` is a table row of CreateKey, with the permissions that this step needs.
     """
     primary = context.replication.read_contents(context.replication_message, context.region).shared
-    # Before the material is decrypted, which takes long for some keys.
+    # Authorize first: decrypting the material is slow for some keys, and unauthorized callers must not cause that work.
     perform_unrecorded(create, context, _creation(request, primary), ())
     if any(not key.metadata.shredded for key in keys):
         raise replica_exists()
@@ -79,7 +79,7 @@ def make_replica(
 
 
 def _creation(request: shapes.ReplicateKeyRequest, primary: Shared) -> shapes.CreateKeyRequest:
-    """Return the request for a key like the replica."""
+    """Return a CreateKey request for a key like the replica, to authorize its creation."""
     return shapes.CreateKeyRequest(
         key_spec=primary.spec,
         key_usage=primary.usage,
@@ -91,7 +91,7 @@ def _creation(request: shapes.ReplicateKeyRequest, primary: Shared) -> shapes.Cr
 
 
 def want_related(request: shapes.UpdatePrimaryRegionRequest, account: AccountId, region: Region) -> Keys:
-    """Look up the related key in this region."""
+    """Return the lookup for the related key in this region."""
     return Keys((Wanted(_related_key(request.key_id, account, region), "none"),))
 
 
@@ -100,9 +100,10 @@ def update_primary_region(
 ) -> OperationResult:
     """Make this key a replica, once the other region has agreed and its key has all shared state.
 
-    The other key may have newer state, if this one was restored from a backup; this key then receives what it lacks.
-    Until the new primary has received the change no key is primary. There are two only after such a restore, if the
-    other key had become the primary since the backup. Then this key steps down, unless it has versions of its own.
+    If this key was restored from a backup, the other key may have newer state; this key then receives what it lacks. No
+    key is the primary until the new primary has received the change. Two primaries exist only after such a restore, if
+    the other key became the primary after the backup. Then this key steps down, unless it has versions that the other
+    lacks.
     """
     (key,) = keys
     metadata, region = key.metadata, Region(request.primary_region)
@@ -134,10 +135,10 @@ def update_primary_region(
 def agree_to_be_primary(
     context: OperationContext, request: shapes.UpdatePrimaryRegionRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Tell the primary's region that this region allows the request, and the replica's shared state.
+    """Return a message that tells the primary's region that this region agrees, with this key's shared state.
 
-    If this key is the primary already, the other one was restored from a backup. So this one starts an edition later
-    than both, which it sends to every region.
+    If this key is already the primary, the other key was restored from a backup. This key then starts an edition that
+    is later than both, and sends it to every region.
     """
     (key,) = keys
     sender, related = Region(context.claims.region), key.metadata.multi_region
@@ -184,6 +185,7 @@ def _create_replica(
         recent=recent_proofs(context),
         signers=contents.signers,
     )
+    # Stops a compromised authentication service from replicating a key with signers under a policy of its choice.
     require_signature(context, (OpenedKey(metadata, b"", {}, {}),))
     policy = new_policy(context, request, metadata, tags)
     require_same_signers(policy, metadata.signers)
@@ -222,8 +224,8 @@ def _replace_former(
 ) -> KeyChange:
     """Return the change that replaces a shredded replica with a new one.
 
-    Keeps only two things of the former one: its recent proofs, against replay, and since when copies of the same
-    material are stored here, because shredding the new replica must put those out of reach as well.
+    Only two things carry over. The recent proofs still prevent replay. The first domain key of each material is kept
+    because shredding the new replica must also make the older copies of that material unreadable.
     """
     since = {version.material_id: version.domain_key for version in former.metadata.materials}
 
@@ -253,7 +255,7 @@ def _replace_former(
 def _message_to(
     context: OperationContext, key: OpenedKey, region: Region, *, makes_replica: bool = False
 ) -> OperationResult:
-    """Return a message to the other region's modules; UnsupportedOperationException if it has no domain."""
+    """Return a result with a message for ``region``; raises UnsupportedOperationException for an unknown region."""
     claims = context.claims
     about = CustomersRequest(request_digest(claims.body, claims.principal), claims.expires, makes_replica)
     try:
@@ -271,6 +273,7 @@ def _received_message(context: OperationContext, key_id: str, region: Region) ->
     contents, claims = replication_message.contents, context.claims
     stated = KeyNamed(contents.account, contents.sender.region, contents.key_id), contents.request
     expected = _related_key(key_id, context.account, region), request_digest(claims.body, claims.principal)
+    # Stops a front end from reusing another region's authorization for a different key or request, or at a later time.
     if stated != expected or contents.expires <= context.now:
         replication_message.wipe()
         raise RecordError("the replication message is for another request, or has expired")
@@ -278,6 +281,6 @@ def _received_message(context: OperationContext, key_id: str, region: Region) ->
 
 
 def _related_key(key_id: str, account: AccountId, region: Region) -> KeyNamed:
-    """Return the key in this region with the referenced id, ignoring the region of an ARN."""
+    """Return a reference to the key with this id in ``region``, ignoring the region in an ARN."""
     arn = parse_arn(key_id)
     return key_reference(key_id if arn is None else arn.resource.removeprefix(KEY), account, region)

@@ -17,9 +17,8 @@ from keystead.errors import ServiceError
 
 MAX_ON_DEMAND: Final = 25
 DEFAULT_PERIOD: Final = 365
-"""Days."""
 AHEAD_OF_SCHEDULE: Final = 20 * 60 * 1000
-"""Milliseconds before an automatic rotation in which on-demand rotation raises ConflictException."""
+"""Within this time before an automatic rotation, on-demand rotation raises ConflictException."""
 
 
 def enable_key_rotation(
@@ -37,7 +36,7 @@ def enable_key_rotation(
 def disable_key_rotation(
     context: OperationContext, _request: shapes.DisableKeyRotationRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Disable automatic rotation. Writes a change even if it was disabled, to record the proof."""
+    """Disable automatic rotation. The key is written even if rotation was off, to record the proof against replay."""
     (key,) = keys
     preconditions.require_automatic_rotation(key.metadata)
     preconditions.require_not_replica(key.metadata)
@@ -52,9 +51,9 @@ def rotation_period(request: shapes.EnableKeyRotationRequest) -> int:
 def rotate_key_on_demand(
     context: OperationContext, _request: shapes.RotateKeyOnDemandRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Add a key version, from fresh or imported material. It encrypts from now on; earlier ones still decrypt.
+    """Add a key version from new or imported material. It encrypts from now on; earlier versions still decrypt.
 
-    A multi-Region key keeps its newest version until every replica has the new material.
+    A multi-Region key keeps encrypting with its current version until every replica has the new material.
     """
     (key,) = keys
     change = rotated(context, key)
@@ -62,7 +61,7 @@ def rotate_key_on_demand(
 
 
 def rotated(context: OperationContext, key: OpenedKey, name: str = "") -> KeyChange:
-    """Return the change that adds a key version on demand; raises ServiceError. ``name`` is for fresh material."""
+    """Return the change that rotates a key on demand; raises ServiceError. ``name`` names the new material."""
     metadata = key.metadata
     preconditions.require_rotation(metadata)
     preconditions.require_not_replica(metadata)
@@ -103,9 +102,9 @@ def list_key_rotations(
     preconditions.require_rotation(key.metadata)
     every = request.include_key_material == "ALL_KEY_MATERIAL"
     metadata = as_of(key.metadata, context.now, context.vault.newest)
-    rotated = [version for version in metadata.versions if version.kind != "CREATED"]
+    rotations_only = [version for version in metadata.versions if version.kind != "CREATED"]
     # Pending material is listed only if the key's owner imported it.
-    versions = (metadata.materials if metadata.origin == EXTERNAL else metadata.versions) if every else rotated
+    versions = (metadata.materials if metadata.origin == EXTERNAL else metadata.versions) if every else rotations_only
     shown, marker = page(
         "ListKeyRotations",
         metadata.key_id,
@@ -132,7 +131,7 @@ def get_key_rotation_status(
 ) -> OperationResult:
     """Return the rotation settings. Rotation counts as disabled while deletion is pending.
 
-    Reports an on-demand rotation only while it waits for a related key; others complete before they are answered.
+    An on-demand rotation is reported only while it waits for a related key; otherwise it completes within its request.
     """
     (key,) = keys
     metadata = key.metadata
@@ -152,7 +151,10 @@ def get_key_rotation_status(
 
 
 def _started_on_demand(metadata: KeyMetadata) -> float | None:
-    """Return when the pending on-demand rotation began; None without one. Imported material waits for a request."""
+    """Return when the pending on-demand rotation started, or None.
+
+    Pending imported material does not count, because its rotation has not been requested yet.
+    """
     if metadata.pending is None or metadata.pending.kind != "ON_DEMAND" or metadata.origin == EXTERNAL:
         return None
     return seconds(metadata.pending.created)
@@ -177,7 +179,7 @@ def _material_state(metadata: KeyMetadata, version: KeyVersion) -> shapes.KeyMat
 
 
 def _imported(metadata: KeyMetadata, version: KeyVersion) -> dict[str, Any]:
-    """Return the members about imported material."""
+    """Return the response members that describe imported material."""
     if metadata.origin != EXTERNAL:
         return {}
     members = expiration_members(version.expires) if version.is_there else {}

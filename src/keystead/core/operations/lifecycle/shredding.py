@@ -42,9 +42,9 @@ def shred(context: OperationContext, key: OpenedKey, marked: int) -> Change:
 def put_shredding_rule(
     context: OperationContext, request: extension.PutShreddingRuleRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Shred the key automatically by age or disuse. Replaces an earlier rule.
+    """Set a rule that shreds the key at a given age or after a time without use, replacing any earlier rule.
 
-    Raises ValidationException without a condition, and if the rule would apply within a week.
+    Raises ValidationException if the rule has no condition, or would shred the key within a week.
     """
     (key,) = keys
     _require_no_replicas(key.metadata)
@@ -52,9 +52,9 @@ def put_shredding_rule(
     if rule.unused:
         require_not_suspended(key.metadata)
     if not (rule.age or rule.unused):
-        raise invalid("One of AgeInDays and UnusedInDays must be given")
+        raise invalid("Specify AgeInDays, UnusedInDays or both")
     if rule.age and key.metadata.created + rule.age * DAY < context.now + SHORTEST_NOTICE:
-        raise invalid("The rule would end the key in less than 7 days")
+        raise invalid("The rule would shred the key in less than 7 days")
     due = end_date(replace(key.metadata, rule=rule, deletion=0))
     answer = extension.PutShreddingRuleResponse(key_id=key.metadata.arn, due_date=seconds(due))
     return OperationResult(answer, Change((key_change(context, key, rule=rule),)))
@@ -63,7 +63,7 @@ def put_shredding_rule(
 def delete_shredding_rule(
     context: OperationContext, _request: extension.DeleteShreddingRuleRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Delete the rule. Writes a change even if there was none, to record the proof."""
+    """Delete the rule. The key is written even if it had no rule, to record the proof against replay."""
     (key,) = keys
     return OperationResult(
         extension.DeleteShreddingRuleResponse(key_id=key.metadata.arn), Change((key_change(context, key, rule=None),))
@@ -100,7 +100,7 @@ def _require_no_replicas(metadata: KeyMetadata) -> None:
 
 
 def _automatic_end(metadata: KeyMetadata) -> dict[str, Any]:
-    """Return the members about automatic shredding and deletion."""
+    """Return the response members for the key's shredding rule and due date."""
     members: dict[str, Any] = {"due_date": seconds(end_date(metadata))} if end_date(metadata) else {}
     if metadata.rule is not None:
         members["rule"] = extension.ShreddingRuleInForce(

@@ -37,7 +37,7 @@ def update_key_description(
 def enable_key(
     context: OperationContext, _request: shapes.EnableKeyRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Enable the key. Writes a change even if it was enabled, to record the proof."""
+    """Enable the key. It is written even if it was already enabled, to record the proof against replay."""
     (key,) = keys
     require_not_suspended(key.metadata)
     return OperationResult(None, Change((key_change(context, key, state="Enabled"),)))
@@ -46,7 +46,7 @@ def enable_key(
 def disable_key(
     context: OperationContext, _request: shapes.DisableKeyRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Disable the key. Writes a change even if it was disabled, to record the proof."""
+    """Disable the key. It is written even if it was already disabled, to record the proof against replay."""
     (key,) = keys
     return OperationResult(None, Change((key_change(context, key, state="Disabled"),)))
 
@@ -84,7 +84,7 @@ def cancel_key_deletion(
 
 
 def deletion_window(request: shapes.ScheduleKeyDeletionRequest) -> int:
-    """Return the waiting period in days; ValidationException unless 7 to 30."""
+    """Return the waiting period in days; raises ValidationException unless it is between 7 and 30."""
     days = request.pending_window_in_days
     if days is None:
         return LONGEST_WINDOW

@@ -29,8 +29,8 @@ def suspend_key(
 ) -> OperationResult:
     """Encrypt the key's material to the owner's public key, so that nobody can use it without the private key.
 
-    Idempotent for the same public key: a client that lost the first answer must not take the second for a failure and
-    discard the private key.
+    The operation is idempotent for the same public key. Otherwise a client that lost the first response could take the
+    retry for a failure, and discard the private key.
     """
     (key,) = keys
     if key.metadata.suspended is not None and key.metadata.suspended.holder == sha256(request.public_key):
@@ -60,15 +60,15 @@ def _answer(context: OperationContext, metadata: KeyMetadata, suspended: Suspens
 def hand_over_key(
     context: OperationContext, _request: extension.HandOverKeyRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Suspend the key, and return its material for the owner, encrypted under keys that the service keeps.
+    """Suspend the key, and return its material to the owner, encrypted under keys that the service keeps.
 
-    A client that lost the answer gets the same one again, until it has confirmed.
+    Until the handover is confirmed, a retry returns the same sealed key.
     """
     (key,) = keys
     suspended = key.metadata.suspended
     if suspended is not None and suspended.lock == HANDED_OVER:
         sealed_key = context.vault.handover.repeat(key)
-        # Another one if a version's material was ended or discarded meanwhile.
+        # The sealed key differs from the first one if a version's material was ended or discarded in the meantime.
         suspended = replace(suspended, holder=sha256(sealed_key))
         change = key_change(context, key, suspended=suspended)
     else:
@@ -88,13 +88,14 @@ def hand_over_key(
 def confirm_handover(
     context: OperationContext, request: extension.ConfirmHandoverRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Delete the service's copy of the sealed key, once the owner has proven to have it. Repeating changes nothing."""
+    """Delete the service's copy of the sealed key once the owner has confirmed it by its digest. Idempotent."""
     (key,) = keys
     suspended = key.metadata.suspended
     if suspended is None or not suspended.is_handed_over:
-        raise ServiceError("KMSInvalidStateException", f"{key.metadata.arn} is not handed over.")
+        raise ServiceError("KMSInvalidStateException", f"{key.metadata.arn} has not been handed over.")
+    # Keeps the only good copy from being deleted while the owner holds a damaged or outdated sealed key.
     if request.sealed_key_digest != suspended.holder.hex():
-        raise invalid("SealedKeyDigest is not the SHA-256 of the sealed key: request it again with HandOverKey")
+        raise invalid("SealedKeyDigest is not the SHA-256 of the sealed key. Call HandOverKey to get that key again")
     change = None
     if suspended.lock == HANDED_OVER:
         tokens = context.vault.handover.forget(key)
@@ -107,7 +108,7 @@ def confirm_handover(
 def reinstate_key(
     context: OperationContext, request: extension.ReinstateKeyRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Restore the material with the owner's secret. The key is enabled or disabled as before."""
+    """Restore the material with the owner's secret. The key returns to its earlier state, enabled or disabled."""
     (key,) = keys
     if key.metadata.suspended is None:
         raise ServiceError("KMSInvalidStateException", f"{key.metadata.arn} is not suspended.")
@@ -118,7 +119,7 @@ def reinstate_key(
             try:
                 tokens = context.vault.reinstate(key, lock_key)
             except SealError:
-                raise invalid("LockKey is not what the lock opens to") from None
+                raise invalid("LockKey does not match the key's lock") from None
     change = key_change(context, key, tokens=tokens, suspended=None, **token_fields(key.metadata, tokens))
     return OperationResult(
         extension.ReinstateKeyResponse(key_id=key.metadata.arn, key_state=key.metadata.state), Change((change,))
@@ -130,7 +131,7 @@ def _taken_back(
 ) -> tuple[TokenChange, ...]:
     """Return usable key tokens from the sealed key in the request."""
     if request.sealed_key is None or sha256(request.sealed_key) != suspended.holder:
-        raise invalid("SealedKey is not what HandOverKey answered")
+        raise invalid("SealedKey must be the sealed key that HandOverKey returned")
     return context.vault.handover.take_back(key, request.sealed_key)
 
 
@@ -139,18 +140,18 @@ def _lock_key(context: OperationContext, suspended: Suspension, request: extensi
     if request.lock_key is not None and request.private_key is None:
         return Secret.from_buffer(bytearray(request.lock_key))
     if request.private_key is None or request.lock_key is not None:
-        raise invalid("One of LockKey and PrivateKey must be given")
+        raise invalid("Specify exactly one of LockKey and PrivateKey")
     try:
         return context.vault.unlock(suspended, request.private_key)
     except FormatError as error:
-        # The message tells a key in an unsupported format from a wrong key.
+        # The message distinguishes an unsupported format from a wrong key.
         raise invalid(f"PrivateKey is {error}") from None
 
 
 def describe_suspension(
     context: OperationContext, _request: extension.DescribeSuspensionRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Return what the owner needs to reinstate the key, and whether old copies could be used without it."""
+    """Return the data that the owner needs to reinstate the key, and whether old copies are still usable."""
     (key,) = keys
     found, suspended = suspension_progress(key.metadata, context.domain), key.metadata.suspended
     return OperationResult(
@@ -168,7 +169,7 @@ def describe_suspension(
 
 
 def _owners_part(suspended: Suspension | None) -> dict[str, Any]:
-    """Return the members about what the owner needs."""
+    """Return the response members that the owner needs to reinstate the key."""
     if suspended is None:
         return {}
     digest = suspended.holder.hex()

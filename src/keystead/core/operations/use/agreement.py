@@ -12,7 +12,10 @@ from keystead.errors import FormatError, SealError, ServiceError
 def derive_shared_secret(
     context: OperationContext, request: shapes.DeriveSharedSecretRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Derive a secret with a peer's public key; ValidationException without a message if that is invalid."""
+    """Derive a shared secret with a peer's public key; raises ValidationException if that key is invalid.
+
+    The error has no message.
+    """
     (key,) = keys
     metadata = key.metadata
     require_usage(metadata, "DeriveSharedSecret", request.key_agreement_algorithm, AGREE)
@@ -50,7 +53,7 @@ def encapsulate(
 def decapsulate(
     context: OperationContext, request: shapes.DecapsulateRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Recover the secret; InvalidCiphertextException only for an encapsulation of the wrong length."""
+    """Recover the shared secret; raises InvalidCiphertextException only for an encapsulation of the wrong length."""
     (key,) = keys
     require_usage(key.metadata, "Decapsulate", request.encapsulation_algorithm, ENCAPSULATE)
     try:

@@ -1,4 +1,4 @@
-"""Batches: many requests for one operation in one, each with its own result (``spec/batches.md``)."""
+"""Batch operations: one request with many items, each of which has its own result (``spec/batches.md``)."""
 
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
@@ -20,16 +20,16 @@ from keystead.identifiers import AccountId, Region
 from keystead.primitives.secret import wipe
 
 MOST_KEYS: Final = 64
-"""Limit for the keys that a batch names."""
+"""The number of different keys that one batch may name."""
 NEARLY_DONE: Final = 1.5
-"""How much more time a part gets if little of the batch is left: another part costs time too."""
+"""A part may run this much longer if little of the batch is left, because starting another part also costs time."""
 NO_KEY: Final = ""
-"""Key id in the request of an item for which the batch names no key."""
+"""The key id of an item for which neither the item nor the batch names a key."""
 ItemRequest: TypeAlias = (
     shapes.EncryptRequest | shapes.DecryptRequest | shapes.GenerateDataKeyRequest | extension.ReKeyRequest
 )
 RequestsOf: TypeAlias = Callable[[Any, Iterable[Any]], Iterable[ItemRequest]]
-"""Returns the requests that items of a batch stand for."""
+"""Converts the items of a batch to individual requests."""
 
 
 def encrypt_requests(
@@ -86,7 +86,7 @@ def rekey_requests(
 
 
 def want_each(operation: Operation, requests_of: RequestsOf) -> LookupOf:
-    """Return the lookup of a batch: the keys of all items. Items without a valid key id fail later, by themselves."""
+    """Return a function that plans the lookup of all items' keys. An item with an invalid key id fails later, alone."""
 
     def lookup(batch: Any, account: AccountId, region: Region) -> EachKey:  # noqa: ANN401, one of the batches
         tokens: dict[Reference, Token] = {}
@@ -112,9 +112,11 @@ def perform_batch(
     batch: Any,  # noqa: ANN401, one of the batches
     keys: tuple[OpenedKey, ...],
 ) -> OperationResult:
-    """Perform the operation for each item as if it were a request of its own. One that fails affects no other.
+    """Perform the operation for each item as if it were a separate request.
 
-    Stops after an item when the time for this part is up.
+    A failed item does not affect the others.
+
+    Stops after the current item when the time for this part has run out.
     """
     part, permitted_items = context.part, _PermittedItems(operation, context, keys)
     items = batch.items[part.begin :]
@@ -140,13 +142,13 @@ def perform_batch(
         old_versions=tuple(dict.fromkeys([old for _, result in successful for old in result.old_versions])),
         is_unfinished=end < len(batch.items),
     )
-    # By identity first: most items have the very same keys, and comparing these takes longer.
+    # By identity first: most items share the same tuple of keys, and comparing by value is slower.
     used = {key for found in {id(found): found for found, _ in successful}.values() for key in found}
     return with_last_use(operation.name, context, tuple([key for key in keys if key in used]), done)
 
 
 class _ItemResult(msgspec.Struct, frozen=True, gc=False):
-    """What became of one item."""
+    """The outcome of one item of a batch."""
 
     keys: tuple[OpenedKey, ...]
     """Empty if a key does not exist."""
@@ -155,7 +157,7 @@ class _ItemResult(msgspec.Struct, frozen=True, gc=False):
 
 
 class _PermittedItems:
-    """The keys of a batch, and what its earlier items were permitted. Equal items need not be judged twice."""
+    """Runs the items of a batch, and caches their authorizations so that equivalent items are authorized only once."""
 
     def __init__(self, operation: Operation, context: OperationContext, keys: tuple[OpenedKey, ...]) -> None:
         self._operation = operation
@@ -163,12 +165,12 @@ class _PermittedItems:
         self._keys = keys
         self._found: dict[Reference, OpenedKey | None] = {}
         self._permitted: dict[Hashable, tuple[tuple[OpenedKey, ...], Callable[[Any], OperationResult]]] = {}
-        """Keys, and the handler of requests with these, by all that permission depends on."""
+        """The keys and the handler of authorized items, indexed by everything that the authorization depends on."""
         self.created: Change | None = None
         """The change that created a key for an item. The other items use that key."""
 
     def perform(self, names: Hashable, request: ItemRequest) -> _ItemResult:
-        """Perform the operation for an item; ``names`` is what ``_names`` returns."""
+        """Perform the operation for one item; ``names`` is the result of ``_get_key_selector`` for it."""
         members = request.encryption_context
         access = names, tuple(members.items()) if members else None
         keys, handle = self._permitted.get(access) or (self._needed_keys(request), None)
@@ -194,7 +196,7 @@ class _PermittedItems:
         return _ItemResult(keys, members, result)
 
     def _handler(self, request: ItemRequest, keys: tuple[OpenedKey, ...]) -> Callable[[Any], OperationResult]:
-        """Return the handler of all items with the same access, if it is permitted."""
+        """Authorize an item, and return the handler for all items with the same keys and encryption context."""
         operation = self._operation
         context = permitted(operation, self._context, request, keys)
         if operation.repeated is not None:
@@ -202,7 +204,7 @@ class _PermittedItems:
         return lambda item: operation.handler(context, item, keys)
 
     def _needed_keys(self, request: ItemRequest) -> tuple[OpenedKey, ...] | ServiceError:
-        """Return the keys that an item needs, or its error if it names none that exists."""
+        """Return the keys that an item needs, or the item's error if one of them does not exist."""
         context = self._context
         needed = _needed(self._operation, request, context.account, context.region)
         if isinstance(needed, ServiceError):
@@ -222,7 +224,7 @@ class _PermittedItems:
         return self._found[reference]
 
     def _add(self, change: Change) -> OpenedKey:
-        """Add the only key that the batch creates, and return it."""
+        """Add the key that an item created, and return it. A batch creates at most one key."""
         key = changed_key(self._context, change)
         self.created, self._keys = change, (*self._keys, key)
         self._found.clear()
@@ -231,7 +233,7 @@ class _PermittedItems:
 
 
 def _names(item: Any) -> Hashable:  # noqa: ANN401, an item of any batch
-    """Return all that the keys of an item depend on, within one batch."""
+    """Return a hashable value that is equal for the items of a batch that need the same keys."""
     named, ciphertext = getattr(item, "key_id", None), getattr(item, "ciphertext_blob", None)
     return named if ciphertext is None else (named, ciphertext[:HEADER], is_too_short(ciphertext))
 
@@ -256,7 +258,7 @@ def _secrets(results: Iterable[_ItemResult]) -> Iterator[bytearray]:
 
 
 def _answer(batch: Any, items: Iterable[Any], results: Iterable[_ItemResult]) -> extension.BatchResponse:  # noqa: ANN401, as above
-    """Return the answer. Items whose key the batch does not name for all have the ARN of their own."""
+    """Build the response. An item that did not use the batch's KeyId gets the ARN of its own key."""
     common: tuple[OpenedKey, ...] = ()
     shown = []
     names_common = getattr(batch, "key_id", None) or getattr(batch, "new_key_id", None)
@@ -278,7 +280,7 @@ def _answer(batch: Any, items: Iterable[Any], results: Iterable[_ItemResult]) ->
 
 
 def _uses(results: Iterable[_ItemResult]) -> tuple[KeyUse, ...]:
-    """Return the uses for the audit trail, one for all items with the same keys."""
+    """Return the audit information, with one entry for each group of items that used the same keys."""
     by_keys: defaultdict[tuple[OpenedKey, ...], list[_ItemResult]] = defaultdict(list)
     latest: tuple[OpenedKey, ...] | None = None
     same: list[_ItemResult] = []
@@ -290,7 +292,7 @@ def _uses(results: Iterable[_ItemResult]) -> tuple[KeyUse, ...]:
 
 
 def _recorded(item: _ItemResult) -> Mapping[str, str]:
-    """Return an item's encryption context; an empty one if it was refused for its length."""
+    """Return the encryption context to audit for an item; empty if the item was rejected because it was too long."""
     members = item.encryption_context or {}
     return {} if isinstance(item.result, ServiceError) and is_too_long(members) else members
 

@@ -1,7 +1,8 @@
-"""Double encryption under a key in a custom key store: by the module first, then by the key store.
+"""Double encryption for keys in a custom key store: first by the module, then by the key store.
 
-The key store sees no plaintext. For a key in no key store the module alone encrypts. The key-store request carries the
-inner ciphertext, so that the module keeps no state until the answer arrives and generates random bytes only once.
+The key store never sees plaintext. A key that is not in a key store gets only the module's layer. The key store request
+carries the inner ciphertext, so the module keeps no state while it waits for the response, and generates random bytes
+only once.
 """
 
 from collections.abc import Callable, Mapping
@@ -17,7 +18,7 @@ from keystead.primitives.secret import wipe
 
 
 def encryptor(context: OperationContext, key: OpenedKey, bound: Mapping[str, str]) -> Callable[[Buffer], bytes]:
-    """Return a function that returns the ciphertext of a plaintext, bound to the encryption context."""
+    """Return a function that encrypts a plaintext under the key, bound to the encryption context."""
     encrypt = context.vault.encryptor(key, bound)
     if key.metadata.outer_store is None:
         return encrypt
@@ -33,10 +34,11 @@ def generate(context: OperationContext, key: OpenedKey, size: int, bound: Mappin
 
 
 def remove_outer_layer(context: OperationContext, key: OpenedKey, blob: CiphertextBlob | OuterBlob) -> CiphertextBlob:
-    """Return the ciphertext for the vault, decrypted by the key store if the key is in one.
+    """Return the inner ciphertext for the vault, after the key store has removed its layer if the key has one.
 
-    Raises InvalidCiphertextException if the number of layers does not fit the key.
+    Raises InvalidCiphertextException if the number of layers does not match the key.
     """
+    # Stops anyone who has seen an inner ciphertext from decrypting it without the customer's key store.
     if isinstance(blob, OuterBlob) is (key.metadata.outer_store is None):
         raise ServiceError("InvalidCiphertextException")
     if isinstance(blob, CiphertextBlob):
@@ -46,6 +48,7 @@ def remove_outer_layer(context: OperationContext, key: OpenedKey, blob: Cipherte
         inner = CiphertextBlob.decode(response.content)
     except FormatError as error:
         raise ServiceError("InvalidCiphertextException") from error
+    # Stops a front end or key store from substituting the response for a different ciphertext.
     if (response.sent, inner.key_id, inner.version) != (blob.layer, blob.key_id, blob.version):
         raise ServiceError("InvalidCiphertextException")
     return inner
@@ -59,7 +62,7 @@ def mixed_random(context: OperationContext, store: str, size: int) -> bytearray:
     action = KeyStoreAction(task="random", account=context.account, store=store, content=lambda: str(size).encode())
     theirs = context.key_stores.response_to(context, action).content
     if len(theirs) != size:
-        raise FormatError("not as many random bytes as were asked for")
+        raise FormatError("the key store returned the wrong number of random bytes")
     mixed = context.vault.generate(size)
     for place, byte in enumerate(theirs):
         mixed[place] ^= byte

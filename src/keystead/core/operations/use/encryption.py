@@ -42,7 +42,7 @@ IGNORE_CIPHERTEXT: Final = "IGNORE_CIPHERTEXT"
 
 
 class DecryptionSource(msgspec.Struct, frozen=True, gc=False):
-    """What to decrypt. Decrypt and ReEncrypt have the same members under different names."""
+    """The decryption parameters of a request. Decrypt and ReEncrypt have the same ones under different names."""
 
     ciphertext: bytes | None
     context: Mapping[str, str] | None
@@ -51,11 +51,11 @@ class DecryptionSource(msgspec.Struct, frozen=True, gc=False):
     ignored: bool
     """Whether to ignore the ciphertext: a dry run that checks permissions only."""
     key_member: str
-    """The request's member that names the key."""
+    """The name of the request member that identifies the key, for error messages."""
 
 
 def decrypt_source(request: DecryptRequest) -> DecryptionSource:
-    """Return what a Decrypt request decrypts."""
+    """Return the decryption parameters of a Decrypt request."""
     return DecryptionSource(
         request.ciphertext_blob,
         request.encryption_context,
@@ -67,7 +67,7 @@ def decrypt_source(request: DecryptRequest) -> DecryptionSource:
 
 
 def reencrypt_source(request: ReEncryptRequest) -> DecryptionSource:
-    """Return what a ReEncrypt request decrypts."""
+    """Return the decryption parameters of a ReEncrypt request."""
     return DecryptionSource(
         request.ciphertext_blob,
         request.source_encryption_context,
@@ -83,7 +83,7 @@ def _ignores_ciphertext(request: DecryptRequest | ReEncryptRequest) -> bool:
 
 
 def want_source(source: DecryptionSource, account: AccountId, region: Region) -> Wanted:
-    """Return the record needed for decryption: of the key in the request, else of the key in the ciphertext.
+    """Return the lookup for the decryption key: the key that the request names, or else the one in the ciphertext.
 
     A bare key id that equals the one in the ciphertext adds no information: the key may belong to another account.
 
@@ -115,12 +115,12 @@ def read_blob(ciphertext: bytes) -> CiphertextBlob | OuterBlob:
 
 
 def want_for_decrypt(request: DecryptRequest, account: AccountId, region: Region) -> Keys:
-    """Look up the ciphertext's key."""
+    """Return the lookup for the ciphertext's key."""
     return Keys((want_source(decrypt_source(request), account, region),))
 
 
 def want_for_reencrypt(request: ReEncryptRequest, account: AccountId, region: Region) -> Keys:
-    """Look up the ciphertext's key and the destination key."""
+    """Return the lookup for the ciphertext's key and the destination key."""
     source = want_source(reencrypt_source(request), account, region)
     return Keys((source, Wanted(any_reference(request.destination_key_id, account, region), "newest")))
 
@@ -133,7 +133,7 @@ def encrypt(context: OperationContext, request: EncryptRequest, keys: tuple[Open
 def encryptor(
     context: OperationContext, request: EncryptRequest, keys: tuple[OpenedKey, ...]
 ) -> Callable[[EncryptRequest], OperationResult]:
-    """Return what encrypts for this request, and for others that differ from it in their plaintext alone."""
+    """Return a handler for this Encrypt request, and for others that differ only in their plaintext."""
     (key,) = keys
     algorithm = request.encryption_algorithm or SYMMETRIC
     metadata, arn = key.metadata, key.metadata.arn
@@ -164,10 +164,10 @@ def decrypt(context: OperationContext, request: DecryptRequest, keys: tuple[Open
 
 
 def _decrypted(context: OperationContext, source: DecryptionSource, key: OpenedKey) -> tuple[KeyVersion, bytearray]:
-    """Decrypt as ``decrypt_ciphertext`` does, also what a service encrypted for the customer.
+    """Decrypt like ``decrypt_ciphertext``, but also accept data that a service encrypted for the customer.
 
-    Customers may read the data keys of their objects without that service. Nobody but the service can make such
-    ciphertexts: no other operation takes them, or it could bind them to another object.
+    This lets customers read the data keys of their objects without the storage service. Only that service can create
+    such ciphertexts, and no other operation accepts them; otherwise a caller could bind one to a different object.
     """
     try:
         return decrypt_ciphertext(context, source, key, "Decrypt")
@@ -183,7 +183,7 @@ def reencrypt(context: OperationContext, request: ReEncryptRequest, keys: tuple[
     """Decrypt with one key and encrypt with another. The plaintext does not leave the module."""
     source, destination = keys
     require_signed_destination(context, source, destination, request.destination_key_id)
-    _own_blob(source, reencrypt_source(request))  # AWS KMS refuses another key's ciphertext before an unfit destination
+    _own_blob(source, reencrypt_source(request))  # AWS KMS reports a wrong source key before a wrong destination
     algorithm = request.destination_encryption_algorithm or SYMMETRIC
     require_usage(destination.metadata, "ReEncrypt", algorithm)
     seal = _encryptor(context, destination, algorithm, request.destination_encryption_context)
@@ -208,7 +208,7 @@ def reencrypt(context: OperationContext, request: ReEncryptRequest, keys: tuple[
 
 
 def _old_version(key: OpenedKey, version: KeyVersion) -> tuple[tuple[KeyId, int], ...]:
-    """Return the version with its key, if there is a newer one."""
+    """Return the key id and version number if the version is not the newest; otherwise an empty tuple."""
     is_old = 0 < version.number < key.metadata.newest.number
     return ((key.metadata.key_id, version.number),) if is_old else ()
 
@@ -241,9 +241,9 @@ def decrypt_ciphertext(
 
 
 def _own_blob(key: OpenedKey, source: DecryptionSource) -> CiphertextBlob | OuterBlob | None:
-    """Return the decoded ciphertext, None if there is none or it was encrypted to a public key.
+    """Return the decoded ciphertext; None if there is none, or it was encrypted to a public key.
 
-    Raises ServiceError, IncorrectKeyException, if it is another key's, whatever the usage of this one.
+    Raises IncorrectKeyException if the ciphertext belongs to another key, regardless of this key's usage.
     """
     if source.ignored or source.ciphertext is None or not _is_symmetric(source.algorithm):
         return None

@@ -1,4 +1,4 @@
-"""ReKey: encrypts a ciphertext under another key, which is made if its name is free (``spec/rekeying.md``)."""
+"""ReKey: re-encrypts a ciphertext under another key, creating it if its name is unused (``spec/rekeying.md``)."""
 
 from msgspec.structs import replace
 
@@ -20,7 +20,7 @@ from keystead.identifiers import AccountId, Region, is_alias_name
 
 
 class CiphertextRelease(Shape, frozen=True, kw_only=True):
-    """Requests that a ciphertext may leave its key, within ReKey."""
+    """An internal request, the first step of ReKey, for permission to move a ciphertext away from its key."""
 
     key_id: str | None
     ciphertext_blob: bytes
@@ -31,25 +31,25 @@ class CiphertextRelease(Shape, frozen=True, kw_only=True):
 
 
 def want_for_release(request: CiphertextRelease, account: AccountId, region: Region) -> Keys:
-    """Look up the ciphertext's key."""
+    """Return the lookup for the ciphertext's key."""
     return Keys((_want_old(request, request.key_id, account, region),))
 
 
 def permissions_of_release(request: CiphertextRelease) -> RequiredPermissions:
-    """Return the permissions that the old key's policy has to give."""
+    """Return the permissions that the caller needs on the old key."""
     always = RequiredPermission("keystead:ReKey", 0)
     return (always,) if request.is_protected_alike else (always, RequiredPermission("keystead:ReKeyToOtherKey", 0))
 
 
 def conditions_of_release(inputs: conditions.ConditionInputs[CiphertextRelease]) -> conditions.ConditionKeys:
-    """Return the encryption context, and the key that the ciphertext is for."""
+    """Return the condition keys of the encryption context, and ``keystead:NewKey`` if the new key exists."""
     request = inputs.request
     values = conditions.of_encryption_context(request.encryption_context)
     return values | {"keystead:newkey": request.new_key} if request.new_key else values
 
 
 def want_keys(request: extension.ReKeyRequest, account: AccountId, region: Region) -> EachKey:
-    """Look up the ciphertext's key, and the new one if it exists."""
+    """Return the lookup for the ciphertext's key, and for the new key if it exists."""
     old = _want_old(request, request.old_key_id, account, region)
     named = dict.fromkeys((old.reference, any_reference(of_name(request.new_key_id), account, region)))
     return EachKey(tuple([Wanted(reference, "all") for reference in named]))  # both may name the same key
@@ -64,9 +64,9 @@ def rekey(
     request: extension.ReKeyRequest,
     keys: tuple[OpenedKey, ...],
 ) -> OperationResult:
-    """Encrypt the content of a ciphertext under the new key.
+    """Re-encrypt a ciphertext under the new key.
 
-    The first four arguments are the rows of the operations that this one consists of, with their permissions.
+    The first four arguments are the table rows of this operation's steps, each with its own permissions.
     """
     wanted = want_keys(request, context.account, context.region).wanted
     old, new = (next((key for key in keys if want.reference.names(key)), None) for want in (wanted[0], wanted[-1]))
@@ -111,25 +111,28 @@ def rekey(
 def rekey_one(
     operation: Operation, context: OperationContext, request: extension.ReKeyRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Perform ``operation``, the row of ``rekey``, and record the use of the keys."""
+    """Perform a single ReKey through its table row ``operation``, and record the use of the keys."""
     return with_last_use(operation.name, context, keys, perform_unrecorded(operation, context, request, keys))
 
 
 def _creation(old: KeyMetadata, tags: list[shapes.Tag] | None = None) -> shapes.CreateKeyRequest:
-    """Return the request for a successor. Data that only the domain's HSMs can decrypt stays there."""
+    """Return the CreateKey request for a successor key. The successor of a key in the domain's HSMs is there too."""
     plain = shapes.CreateKeyRequest(tags=tags or None)
     return replace(plain, origin=old.origin, custom_key_store_id=OWN_HSMS) if old.is_in_hsms else plain
 
 
 def _is_protected_alike(old: KeyMetadata, new: KeyMetadata | None) -> bool:
-    """Whether nobody can decrypt with the new key who cannot with the old one, but for statements about one ARN.
+    """Whether only principals who can decrypt with the old key can decrypt with the new one.
 
-    ``new`` is None for a successor that is still to be made. It does not suffice that both are protected in the same
-    way now. Callers could prepare a key of their own for that, and keep an alias or a grant by which they may use it.
+    Policy statements about one specific ARN are not considered. ``new`` is None for a successor that has yet to be
+    created.
+
+    It is not enough that both keys are protected in the same way right now: an attacker could prepare such a key, and
+    keep access to it through an alias or a grant. So the new key must be one that ReKey created from the old key.
     """
     if new is not None and old.arn == new.arn:
         return True
-    if old.aliases:  # policies can test them, and no other key can have them
+    if old.aliases:  # policies can test aliases, and no other key can have the same ones
         return False
     if new is None:
         return conditions.of_new_attributes(_creation(old)) == conditions.of_attributes(old)
@@ -138,7 +141,7 @@ def _is_protected_alike(old: KeyMetadata, new: KeyMetadata | None) -> bool:
 
 
 def _protection(key: KeyMetadata) -> tuple[object, ...]:
-    """Return what policies can test, and where the material is."""
+    """Return the key's policy, the attributes that policies can test, and its key store."""
     return key.policy, key.tags, conditions.of_attributes(key), _key_store(key)
 
 

@@ -15,7 +15,7 @@ from keystead.primitives.digest import require_equal
 RAW: Final = "RAW"
 ML_DSA: Final = "ML_DSA_SHAKE_256"
 _MU: Final = 64
-"""Bytes of ML-DSA's message representative (FIPS 204, section 6.2)."""
+"""Size of the ML-DSA message representative (FIPS 204, section 6.2)."""
 
 
 def generate_mac(
@@ -33,6 +33,7 @@ def verify_mac(
 ) -> OperationResult:
     """Verify a MAC; KMSInvalidMacException without a message if it is wrong."""
     try:
+        # A constant-time comparison, so that a caller cannot guess a MAC byte by byte from response times.
         require_equal(_mac(context, request, keys, "VerifyMac"), request.mac)
     except SignatureError as error:
         raise ServiceError("KMSInvalidMacException") from error

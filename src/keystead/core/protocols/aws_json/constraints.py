@@ -1,4 +1,4 @@
-"""The constraints of the service model, worded as AWS KMS words them (``spec/aws-json.md``, "Validation")."""
+"""The constraints of the service model, with the messages of AWS KMS (``spec/aws-json.md``, "Validation")."""
 
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -11,30 +11,30 @@ from msgspec import inspect
 from keystead.core.protocols.aws_json.extension import OPERATIONS
 
 LEAST_BODY_LIMIT: Final = 128 * 1024
-"""Bytes that every operation accepts, enough for nearly all with whitespace and unknown members."""
+"""Every operation accepts a body of this size. It is enough for nearly all, with whitespace and unknown members."""
 
 MOST_BODY_LIMIT: Final = 1024 * 1024
-"""Bytes that no operation exceeds, whatever the model allows; only batches could. A front end buffers them."""
+"""No operation accepts more, because a front end buffers the body. Only for batches does the model allow more."""
 
 UNBOUNDED_MEMBER: Final = 64 * 1024
-"""Bytes for a member without a limit in the model, such as encryption contexts. Service limits are far lower."""
+"""Allowance for a member without a limit in the model, such as an encryption context. Service limits are far lower."""
 
 OCTETS_PER_CHARACTER: Final = 2
 """Quotes, backslashes and line ends, which are frequent in policies, take two bytes in JSON."""
 
 PUNCTUATION: Final = 8
-"""Bytes of quotes, colon, comma and spaces around one member or element."""
+"""Allowance for the quotes, colon, comma and spaces around one member or element."""
 
 WORD: Final = 64
-"""Bytes of the longest number, boolean or enum value."""
+"""Allowance for a number, boolean or enum value."""
 NOT_NULL: Final = "Member must not be null"
 
 
 @cache
 def body_limit(operation: str) -> int:
-    """Return the maximum bytes of an operation's request body; KeyError if the model has no such operation.
+    """Return the maximum size in bytes of an operation's request body; raises KeyError for an unknown operation.
 
-    Fits everything that the model allows in its usual encoding: base64 for blobs, few escapes in text.
+    The limit fits everything that the model allows in its usual encoding: base64 for blobs, few escapes in strings.
     """
     return min(max(LEAST_BODY_LIMIT, _octets(inspect.type_info(OPERATIONS[operation].input))), MOST_BODY_LIMIT)
 
@@ -43,12 +43,12 @@ def _octets(declared: inspect.Type) -> int:
     match kind_of(declared).type:
         case inspect.StructType(fields=fields):
             return sum(len(field.encode_name) + PUNCTUATION + _octets(field.type) for field in fields)
-        case inspect.ListType(item_type=item, max_length=int(most)):
-            return most * (_octets(item) + PUNCTUATION)
-        case inspect.BytesType(max_length=int(most)):
-            return 4 * (most // 3 + 1)
-        case inspect.StrType(max_length=int(most)):
-            return OCTETS_PER_CHARACTER * most
+        case inspect.ListType(item_type=item, max_length=int(max_length)):
+            return max_length * (_octets(item) + PUNCTUATION)
+        case inspect.BytesType(max_length=int(max_length)):
+            return 4 * (max_length // 3 + 1)
+        case inspect.StrType(max_length=int(max_length)):
+            return OCTETS_PER_CHARACTER * max_length
         case inspect.ListType() | inspect.DictType() | inspect.BytesType() | inspect.StrType():
             return UNBOUNDED_MEMBER
         case _:
@@ -56,7 +56,7 @@ def _octets(declared: inspect.Type) -> int:
 
 
 class Kind(msgspec.Struct, frozen=True):
-    """The type of a member without null, and the model's annotations."""
+    """The type of a member, ignoring that it may be null, and its annotations in the service model."""
 
     type: inspect.Type
     notes: Mapping[str, Any] = msgspec.field(default_factory=dict)
@@ -75,7 +75,7 @@ class Constraint(msgspec.Struct, frozen=True):
 
 
 def kind_of(declared: inspect.Type) -> Kind:
-    """Return the kind of a declared type."""
+    """Return the member type of a declared type, without its union with None."""
     match declared:
         case inspect.UnionType(types=(inner, inspect.NoneType())):
             return kind_of(inner)
@@ -86,7 +86,7 @@ def kind_of(declared: inspect.Type) -> Kind:
 
 
 def constraints(kind: Kind) -> Iterator[Constraint]:
-    """Return the constraints of a kind, in the order in which AWS KMS reports them."""
+    """Yield the constraints of a member type, in the order in which AWS KMS reports them."""
     match kind.type:
         case inspect.LiteralType(values=values):
             yield Constraint(
@@ -106,17 +106,17 @@ def constraints(kind: Kind) -> Iterator[Constraint]:
 
 
 def null_at(place: str) -> str:
-    """Return the clause for a missing required member."""
+    """Return the validation message for a missing required member."""
     return f"Value null at '{place}' failed to satisfy constraint: {NOT_NULL}"
 
 
 def unmet(kind: Kind, value: object, place: str) -> Iterator[str]:
-    """Return a clause for each constraint that the value violates."""
+    """Return a validation message for each constraint that the value violates."""
     return (_clause(kind, value, place, each.demand) for each in constraints(kind) if not each.holds(value))
 
 
 def unmet_by_each(kind: Kind, values: Collection[object], whole: object, place: str, noun: str) -> Iterator[str]:
-    """Return one clause with all constraints on the elements, if any element violates one or is null."""
+    """Yield one message that lists all element constraints, if any element violates one or is null."""
     demanded = list(constraints(kind))
     if None in values:
         yield _clause(kind, whole, place, f"{noun} must satisfy constraint: [{NOT_NULL}]")
@@ -139,7 +139,7 @@ def _clause(kind: Kind, value: object, place: str, demand: str) -> str:
 
 def _format_value(value: object) -> str:
     match value:
-        case list():  # no function call per text: a body may have 200,000
+        case list():  # no function call per element: a body may have 200,000
             texts = ["null" if each is None else str(each) for each in value]
             return f"[{', '.join(texts)}]"
         case dict():

@@ -18,7 +18,7 @@ _BEFORE_ONE_PAD: Final = b"AEIMQUYcgkosw048"
 _BEFORE_TWO_PADS: Final = b"AQgw"
 _PAD, _QUOTE, _BACKSLASH = b'="\\'  # integers, because bytes.find is three times as fast with them
 _PADS: Final = 1_024
-"""Maximum number of paddings to check, enough for the largest batch; bodies with more take the precise decoder."""
+"""Enough for the largest batch. A body with more base64 paddings goes to the strict decoder."""
 
 
 class _Plan(msgspec.Struct, frozen=True):
@@ -28,14 +28,14 @@ class _Plan(msgspec.Struct, frozen=True):
 
 
 def decode(operation: str, body: bytes) -> Shape:
-    """Return the request in a body, valid under all constraints of the model.
+    """Decode a request body, and validate it against all constraints of the service model.
 
     Ignores unknown members, treats null as absent, and uses the last of duplicate members.
 
     Raises:
-        ServiceError: UnknownOperationException; RequestEntityTooLargeException for more than ``body_limit(operation)``
-            octets; SerializationException unless it is a JSON object with members of the declared types;
-            ValidationException with all violated constraints, quoting the values unless they are secret.
+        ServiceError: UnknownOperationException; RequestEntityTooLargeException if the body exceeds
+            ``get_body_limit(operation)``; SerializationException unless it is a JSON object whose members have the
+            declared types; ValidationException with all violated constraints, quoting only non-sensitive values.
     """
     plan = _plan(operation)
     if len(body) > plan.limit:
@@ -45,8 +45,8 @@ def decode(operation: str, body: bytes) -> Shape:
         request = plan.decode(body)
     except UNREADABLE:
         request = None
-    # msgspec looks into no string that it skips, and drops the stray bits of base64; what it refuses, it tells in words
-    # of its own. The precise reading decides all of that.
+    # msgspec does not validate the strings that it skips, ignores stray bits in base64, and has its own error messages.
+    # The strict decoder handles all three cases.
     if request is None or not is_utf8(body) or _may_have_stray_bits(body):
         return read_precisely(plan.shape, body)
     return request
@@ -61,7 +61,7 @@ def _plan(operation: str) -> _Plan:
 
 
 def _may_have_stray_bits(body: bytes) -> bool:
-    """Whether a string may be non-canonical base64. May report false positives, never false negatives.
+    """Whether the body may contain non-canonical base64. False positives are possible, false negatives are not.
 
     Returns true for ASCII escapes, which could hide letters and padding, and for bodies with too many paddings.
     """

@@ -51,12 +51,12 @@ MaterialStatus: TypeAlias = Literal["CURRENT", "DECRYPT_ONLY", "END_PENDING", "E
 DomainKeyStatus: TypeAlias = Literal["ACTIVE", "RETIRED", "DROPPED"]
 HostStatus: TypeAlias = Literal["SERVING", "NOT_SERVING", "UNREACHABLE", "UNKNOWN"]
 RuleInDays: TypeAlias = Annotated[int, Meta(ge=7, le=36_500)]
-"""The minimum is that of scheduled deletion in AWS KMS."""
+"""The minimum equals the shortest waiting period for key deletion in AWS KMS."""
 PrivateKeyType: TypeAlias = Annotated[bytes, Meta(min_length=1, max_length=4096)]
 
 
 class ShredKeyRequest(Shape, frozen=True, kw_only=True):
-    """Shreds a key."""
+    """Shreds a key: makes it permanently unusable at once, and starts the destruction of its material."""
 
     key_id: shapes.KeyIdType
 
@@ -70,7 +70,7 @@ class ShredKeyResponse(Shape, frozen=True, kw_only=True):
 
 
 class PutShreddingRuleRequest(Shape, frozen=True, kw_only=True):
-    """Shreds a key automatically at this age or after this time without use, whichever comes first."""
+    """Shreds a key automatically at a given age or after a given time without use, whichever comes first."""
 
     key_id: shapes.KeyIdType
     age_in_days: RuleInDays | None = None
@@ -85,7 +85,7 @@ class PutShreddingRuleResponse(Shape, frozen=True, kw_only=True):
 
 
 class DeleteShreddingRuleRequest(Shape, frozen=True, kw_only=True):
-    """Deletes the shredding rule."""
+    """Deletes the shredding rule of a key."""
 
     key_id: shapes.KeyIdType
 
@@ -97,13 +97,13 @@ class DeleteShreddingRuleResponse(Shape, frozen=True, kw_only=True):
 
 
 class DescribeShreddingRequest(Shape, frozen=True, kw_only=True):
-    """Reports the progress of shredding."""
+    """Reports the progress of shredding a key."""
 
     key_id: shapes.KeyIdType
 
 
 class MaterialShredding(Shape, frozen=True, kw_only=True):
-    """The domain key that encrypts one key material."""
+    """One key material, and the domain key that encrypts it."""
 
     key_material_id: str
     domain_key_id: str
@@ -113,7 +113,7 @@ class MaterialShredding(Shape, frozen=True, kw_only=True):
 
 
 class HolderOfDomainKey(Shape, frozen=True, kw_only=True):
-    """A sealing key that one of these domain keys was encrypted to."""
+    """A security module's sealing key to which one of the relevant domain keys was encrypted."""
 
     module_id: str
     sealing_key: str
@@ -141,13 +141,13 @@ class DescribeShreddingResponse(Shape, frozen=True, kw_only=True):
     awaited_domain_keys: list[str]
     """Domain keys that must still be dropped to complete the shredding."""
     awaited_region: str | None = None
-    """The primary key's region, if it may still send material because it does not know of the end."""
+    """The primary key's region, if it may still send material because it does not know that this replica has ended."""
     given_up_region: str | None = None
-    """Such a region that is no longer awaited, because its domain is no longer a partner."""
+    """The primary key's region, if shredding no longer waits for it because its domain is no longer a partner."""
     holders: list[HolderOfDomainKey]
     rule: ShreddingRuleInForce | None = None
     due_date: Timestamp | None = None
-    """When the key ends by its rule or by scheduled deletion."""
+    """When the key will be shredded by its rule or deleted as scheduled."""
 
 
 class SuspendKeyRequest(Shape, frozen=True, kw_only=True):
@@ -192,7 +192,7 @@ class ConfirmHandoverRequest(Shape, frozen=True, kw_only=True):
 
 
 class ReinstateKeyRequest(Shape, frozen=True, kw_only=True):
-    """Reinstates a suspended key. One of the three secrets is required."""
+    """Reinstates a suspended key. One of LockKey, PrivateKey and SealedKey is required."""
 
     key_id: shapes.KeyIdType
     lock_key: Annotated[bytes, Meta(min_length=32, max_length=32)] | None = None
@@ -200,11 +200,11 @@ class ReinstateKeyRequest(Shape, frozen=True, kw_only=True):
     private_key: PrivateKeyType | None = None
     """PKCS #8 in DER, with which the service decrypts the lock."""
     sealed_key: Annotated[bytes, Meta(min_length=1, max_length=65_536)] | None = None
-    """Of a key that was handed over."""
+    """The sealed key that HandOverKey returned, for a key that was handed over."""
 
 
 class ReinstateKeyResponse(Shape, frozen=True, kw_only=True):
-    """The key is in its former state."""
+    """The key is back in the state that it had before the suspension."""
 
     key_id: str
     key_state: shapes.KeyState
@@ -224,7 +224,7 @@ class DescribeSuspensionResponse(Shape, frozen=True, kw_only=True):
     suspension_status: SuspensionStatus
     suspended_date: Timestamp | None = None
     public_key_digest: str | None = None
-    """SHA-256 of the public key that the key is suspended to."""
+    """SHA-256 of the public key that was used to suspend the key."""
     lock: Blob | None = None
     """The ciphertext for the owner's private key."""
     sealed_key_digest: str | None = None
@@ -256,10 +256,10 @@ ActionName: TypeAlias = Annotated[
 
 
 class CreateNamedKeyRequest(Shape, frozen=True, kw_only=True):
-    """Creates a key of this name, or new material for the key that has the name."""
+    """Creates a key with the given name. If the name is in use, creates new material for that key instead."""
 
     key_id: KeyName
-    """The name, which is also an alias: ``alias/`` and the name."""
+    """The key's name. The key gets the alias ``alias/NAME``."""
     key_material_id: MaterialName | None = None
     description: shapes.DescriptionType | None = None
     policy: shapes.PolicyType | None = None
@@ -274,16 +274,16 @@ class CreateNamedKeyResponse(Shape, frozen=True, kw_only=True):
 
 
 class DesignatedEncryptRequest(Shape, frozen=True, kw_only=True):
-    """Encrypts under the key material that is designated to encrypt, or designates new one first."""
+    """Encrypts with the key's current material. Can first create new material with a name that the caller chooses."""
 
     key_id: shapes.KeyIdType | None = None
-    """By default the caller's default key."""
+    """Defaults to the caller's default key."""
     plaintext: shapes.PlaintextType
     encryption_context: shapes.EncryptionContextType | None = None
     key_material_id: MaterialName | None = None
-    """The material that the caller wants: its id, or the name that a caller gave it."""
+    """The material to encrypt with, by its id or by the name that a caller gave it."""
     current_key_material_id: MaterialName | None = None
-    """The material that the caller believes to be the newest; required to create one of a new name."""
+    """The material that the caller believes to be the newest; required to create material with a new name."""
 
 
 class DesignatedEncryptResponse(Shape, frozen=True, kw_only=True):
@@ -295,7 +295,7 @@ class DesignatedEncryptResponse(Shape, frozen=True, kw_only=True):
 
 
 class ListKeyMaterialsRequest(Shape, frozen=True, kw_only=True):
-    """Lists the material of a key's versions, and when it was last used."""
+    """Lists the material of each version of a key, and when it was last used."""
 
     key_id: shapes.KeyIdType
     limit: shapes.LimitType | None = None
@@ -311,10 +311,10 @@ class KeyMaterialEntry(Shape, frozen=True, kw_only=True):
     material_status: MaterialStatus
     created_date: Timestamp
     last_used_date: Timestamp | None = None
-    """Last recorded use since there is newer material."""
+    """The last recorded use since newer material was created."""
     last_operation: str | None = None
     last_request_id: str | None = None
-    """The request, by which audit trails tell who made it."""
+    """The id of that request; look it up in the audit trail to find the caller."""
 
 
 class ListKeyMaterialsResponse(Shape, frozen=True, kw_only=True):
@@ -327,12 +327,12 @@ class ListKeyMaterialsResponse(Shape, frozen=True, kw_only=True):
 
 
 class EndKeyMaterialRequest(Shape, frozen=True, kw_only=True):
-    """Destroys one older key material, so that nothing which it encrypted can be decrypted."""
+    """Destroys one older key material, so that nothing encrypted with it can be decrypted."""
 
     key_id: shapes.KeyIdType
     key_material_id: MaterialName
     last_used_date: Timestamp | None = None
-    """As ListKeyMaterials shows it; absent if it shows none."""
+    """The LastUsedDate that ListKeyMaterials returns; omit it if ListKeyMaterials returns none."""
 
 
 class EndKeyMaterialResponse(Shape, frozen=True, kw_only=True):
@@ -344,62 +344,62 @@ class EndKeyMaterialResponse(Shape, frozen=True, kw_only=True):
 
 
 class ItemToEncrypt(Shape, frozen=True, kw_only=True):
-    """A plaintext of a batch."""
+    """One plaintext in an EncryptBatch request."""
 
     plaintext: shapes.PlaintextType
     encryption_context: shapes.EncryptionContextType | None = None
     key_id: shapes.KeyIdType | None = None
-    """By default the key of the batch."""
+    """Defaults to the KeyId of the batch."""
 
 
 class EncryptBatchRequest(Shape, frozen=True, kw_only=True):
     """Encrypts many plaintexts, under up to 64 keys."""
 
     key_id: shapes.KeyIdType | None = None
-    """The key of items that name none; by default the caller's default key."""
+    """The key for items that do not specify one. Defaults to the caller's default key."""
     items: Annotated[list[ItemToEncrypt], _ITEMS]
 
 
 class ItemToDecrypt(Shape, frozen=True, kw_only=True):
-    """A ciphertext of a batch."""
+    """One ciphertext in a DecryptBatch request."""
 
     ciphertext_blob: shapes.CiphertextType
     encryption_context: shapes.EncryptionContextType | None = None
     key_id: shapes.KeyIdType | None = None
-    """By default the key of the batch."""
+    """Defaults to the KeyId of the batch."""
 
 
 class DecryptBatchRequest(Shape, frozen=True, kw_only=True):
-    """Decrypts many ciphertexts of up to 64 keys."""
+    """Decrypts many ciphertexts, under up to 64 keys."""
 
     key_id: shapes.KeyIdType | None = None
-    """By default each ciphertext tells its key."""
+    """Defaults to the key that each ciphertext identifies."""
     items: Annotated[list[ItemToDecrypt], _ITEMS]
 
 
 class DataKeyToGenerate(Shape, frozen=True, kw_only=True):
-    """A data key of a batch."""
+    """One data key in a GenerateDataKeyBatch request."""
 
     encryption_context: shapes.EncryptionContextType | None = None
     key_id: shapes.KeyIdType | None = None
-    """By default the key of the batch."""
+    """Defaults to the KeyId of the batch."""
 
 
 class GenerateDataKeyBatchRequest(Shape, frozen=True, kw_only=True):
     """Generates many data keys of one size, under up to 64 keys."""
 
     key_id: shapes.KeyIdType | None = None
-    """The key of items that name none; by default the caller's default key."""
+    """The key for items that do not specify one. Defaults to the caller's default key."""
     items: Annotated[list[DataKeyToGenerate], _ITEMS]
     key_spec: shapes.DataKeySpec | None = None
     number_of_bytes: shapes.NumberOfBytesType | None = None
 
 
 class BatchItemResult(Shape, frozen=True, kw_only=True):
-    """The result for one item: what the operation on it alone answers, or its error."""
+    """The result for one item: what a separate request for that item would return, or its error."""
 
     key_id: str | None = None
-    """The ARN of the item's key, unless it is the one that the batch names for all."""
+    """The ARN of the item's key; absent if the item used the KeyId of the batch."""
     plaintext: Blob | None = None
     ciphertext_blob: Blob | None = None
     error_code: str | None = None
@@ -415,13 +415,13 @@ class BatchResponse(Shape, frozen=True, kw_only=True):
 
 
 class ReKeyRequest(Shape, frozen=True, kw_only=True):
-    """Encrypts the content of a ciphertext under another key, which is created if its name is free."""
+    """Re-encrypts a ciphertext under another key. Creates that key if no key has the given name."""
 
     ciphertext_blob: shapes.CiphertextType
     encryption_context: shapes.EncryptionContextType | None = None
-    """Of the ciphertext and of the new one."""
+    """The encryption context of both the old and the new ciphertext."""
     old_key_id: shapes.KeyIdType | None = None
-    """By default the ciphertext tells its key."""
+    """Defaults to the key that the ciphertext identifies."""
     new_key_id: shapes.KeyIdType
 
 
@@ -434,34 +434,34 @@ class ReKeyResponse(Shape, frozen=True, kw_only=True):
 
 
 class ItemToReKey(Shape, frozen=True, kw_only=True):
-    """A ciphertext of a batch."""
+    """One ciphertext in a ReKeyBatch request."""
 
     ciphertext_blob: shapes.CiphertextType
     encryption_context: shapes.EncryptionContextType | None = None
 
 
 class ReKeyBatchRequest(Shape, frozen=True, kw_only=True):
-    """Encrypts the content of many ciphertexts under another key, which is created if its name is free."""
+    """Re-encrypts many ciphertexts under another key. Creates that key if no key has the given name."""
 
     old_key_id: shapes.KeyIdType | None = None
-    """By default each ciphertext tells its key."""
+    """Defaults to the key that each ciphertext identifies."""
     new_key_id: shapes.KeyIdType
     items: Annotated[list[ItemToReKey], _ITEMS]
 
 
 class DescribePlacementRequest(Shape, frozen=True, kw_only=True):
-    """Reports where the keys of a region are, and who decides on it."""
+    """Reports the attributes, such as location, that a region requires of its security modules and operators."""
 
 
 class DescribePlacementResponse(Shape, frozen=True, kw_only=True):
-    """What the region demands of all its security modules and operators. Key policies can ask for it."""
+    """The attributes that the region requires of all its security modules and operators. Key policies can test them."""
 
     region: str
     domain_version: int
     module_attributes: list[str]
     operator_attributes: list[str]
     is_in_hsms: bool
-    """Whether the domain keys are in hardware security modules alone."""
+    """Whether the domain keys exist only in hardware security modules."""
 
 
 class DescribeDomainRequest(Shape, frozen=True, kw_only=True):
@@ -469,7 +469,7 @@ class DescribeDomainRequest(Shape, frozen=True, kw_only=True):
 
 
 class HostOfDomain(Shape, frozen=True, kw_only=True):
-    """A host, as the front end that answers sees it."""
+    """A host, as seen by the front end that handles the request."""
 
     name: str
     status: HostStatus
@@ -484,11 +484,11 @@ class MemberOfDomain(Shape, frozen=True, kw_only=True):
     root_slot: str
     is_reachable: bool
     domain_version: int | None = None
-    """The newest that the coordinator has seen it install."""
+    """The newest domain version that the coordinator has seen this member install."""
 
 
 class KeyOfDomain(Shape, frozen=True, kw_only=True):
-    """A domain key that is not dropped."""
+    """A domain key that has not been dropped."""
 
     domain_key_id: str
     domain_key_status: str
@@ -500,7 +500,7 @@ class VersionOfDomain(Shape, frozen=True, kw_only=True):
 
     domain_version: int
     change: str
-    """The kind of its request."""
+    """The kind of change request."""
     accepted_date: Timestamp
     stage: str
     awaited_members: list[str]
@@ -519,7 +519,7 @@ class RotationOfDomain(Shape, frozen=True, kw_only=True):
     keys_per_second: int | None = None
     seconds_left: int | None = None
     obstacles: list[str]
-    """What must happen before the old domain keys may be dropped."""
+    """The conditions that must still be met before the old domain keys can be dropped."""
 
 
 class BackupOfDomain(Shape, frozen=True, kw_only=True):
@@ -527,11 +527,11 @@ class BackupOfDomain(Shape, frozen=True, kw_only=True):
 
     taken_date: Timestamp
     is_restorable: bool | None = None
-    """Whether the domain still has the domain keys that it needs; absent if these are unknown."""
+    """Whether the domain still has the domain keys that the backup needs; absent if they are unknown."""
 
 
 class DescribeDomainResponse(Shape, frozen=True, kw_only=True):
-    """The state of the domain, on the word of the front end that answers."""
+    """The state of the domain as reported by the front end; no security module verifies it."""
 
     domain_id: str
     domain_version: int
@@ -540,14 +540,14 @@ class DescribeDomainResponse(Shape, frozen=True, kw_only=True):
     members: list[MemberOfDomain]
     domain_keys: list[KeyOfDomain]
     versions: list[VersionOfDomain]
-    """The newest ones, newest first."""
+    """The most recent domain versions, newest first."""
     rotation: RotationOfDomain | None = None
     last_backup: BackupOfDomain | None = None
     warnings: list[str]
 
 
 class LookupAttribute(Shape, frozen=True, kw_only=True):
-    """What the wanted events have in common."""
+    """An attribute and value by which to filter events."""
 
     attribute_key: Literal[
         "EventId", "EventName", "EventSource", "ReadOnly", "ResourceName", "ResourceType", "Username"
@@ -556,7 +556,7 @@ class LookupAttribute(Shape, frozen=True, kw_only=True):
 
 
 class LookupEventsRequest(Shape, frozen=True, kw_only=True):
-    """Tells who used the keys of the caller's account, newest first."""
+    """Lists the audit events for the keys of the caller's account, newest first."""
 
     lookup_attributes: Annotated[list[LookupAttribute], Meta(max_length=1)] | None = None
     start_time: Timestamp | None = None
@@ -567,10 +567,10 @@ class LookupEventsRequest(Shape, frozen=True, kw_only=True):
 
 
 class SearchKeysRequest(Shape, frozen=True, kw_only=True):
-    """Finds keys by words in their ids, aliases and tags, and tells what describes each."""
+    """Searches for keys by words in their ids, aliases and tags, and returns the details of each."""
 
     text: Annotated[str, Meta(max_length=256)] | None = None
-    """Words that must all be there, whatever their case. By default every key is found."""
+    """Words that must all occur, ignoring case. If omitted, every key matches."""
     key_state: shapes.KeyState | None = None
     limit: shapes.LimitType | None = None
     """At most 100, by default 50."""
@@ -578,17 +578,17 @@ class SearchKeysRequest(Shape, frozen=True, kw_only=True):
 
 
 class FoundKey(Shape, frozen=True, kw_only=True):
-    """A key, and all that describes it."""
+    """A matching key with its metadata, aliases, tags and last use."""
 
     key_metadata: shapes.KeyMetadata
-    """As DescribeKey answers it."""
+    """The same metadata that DescribeKey returns."""
     aliases: list[str]
     tags: list[shapes.Tag]
     last_used_date: Timestamp | None = None
 
 
 class SearchKeysResponse(Shape, frozen=True, kw_only=True):
-    """A page of keys, which may have fewer than wanted and still not be the last."""
+    """A page of keys. A page may have fewer keys than the limit and still not be the last."""
 
     keys: list[FoundKey]
     next_marker: str | None = None
@@ -596,7 +596,7 @@ class SearchKeysResponse(Shape, frozen=True, kw_only=True):
 
 
 class CheckPermissionsRequest(Shape, frozen=True, kw_only=True):
-    """Tells whether the caller may do certain things with a key, and why not."""
+    """Reports whether the caller is allowed to perform the given actions on a key, and the reason for each denial."""
 
     key_id: shapes.KeyIdType
     actions: Annotated[list[ActionName], Meta(min_length=1, max_length=32)]
@@ -609,7 +609,7 @@ class PermissionDecision(Shape, frozen=True, kw_only=True):
     action: str
     is_allowed: bool
     reason: str | None = None
-    """Why not."""
+    """The reason for the denial, if the action is not allowed."""
 
 
 class CheckPermissionsResponse(Shape, frozen=True, kw_only=True):
@@ -627,7 +627,7 @@ class EventResource(Shape, frozen=True, kw_only=True):
 
 
 class LookedUpEvent(Shape, frozen=True, kw_only=True):
-    """One request, as CloudTrail describes it."""
+    """One request, in the format of an AWS CloudTrail event."""
 
     event_id: str
     event_name: str
@@ -636,18 +636,18 @@ class LookedUpEvent(Shape, frozen=True, kw_only=True):
     event_time: Timestamp
     event_source: str
     username: str | None = None
-    """Absent if the caller is of another account."""
+    """Absent if the caller belongs to another account."""
     resources: list[EventResource]
     cloud_trail_event: str
     """The whole event, as JSON."""
 
 
 class ModuleAway(Shape, frozen=True, kw_only=True):
-    """A security module of which newer events may be missing."""
+    """An unavailable security module, whose recent events may be missing."""
 
     module_id: str
     complete_until: Timestamp | None = None
-    """Up to when its events are known; absent if none are."""
+    """The time up to which its events are known; absent if none are known."""
 
 
 class LookupEventsResponse(Shape, frozen=True, kw_only=True):
@@ -656,11 +656,11 @@ class LookupEventsResponse(Shape, frozen=True, kw_only=True):
     events: list[LookedUpEvent]
     next_token: str | None = None
     complete_since: Timestamp | None = None
-    """Older events may be missing; absent if none are."""
+    """Events before this time may be missing; absent if no older events are missing."""
     complete_until: Timestamp | None = None
-    """Newer events may be missing; absent if all modules are away."""
+    """Events after this time may be missing; absent if all modules are unavailable."""
     modules_away: list[ModuleAway]
-    """Modules to which this does not apply."""
+    """Unavailable modules, to which ``complete_until`` does not apply."""
 
 
 _COMMON_ERRORS: Final = frozenset({"NotFoundException", "InvalidArnException", "KMSInternalException"})
@@ -670,7 +670,7 @@ _ERRORS: Final[Mapping[str, frozenset[str]]] = {
     LOOKUP_EVENTS: frozenset({"InvalidNextTokenException", "InvalidTimeRangeException", "KMSInternalException"}),
     SEARCH_KEYS: frozenset({"InvalidMarkerException", "KMSInternalException"}),
 }
-"""Errors of operations that have others."""
+"""The error codes of operations that do not use ``_COMMON_ERRORS``."""
 
 KEYSTEAD_OPERATIONS: Final[Mapping[str, ModelledOperation]] = MappingProxyType(
     {

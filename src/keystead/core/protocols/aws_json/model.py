@@ -7,7 +7,7 @@ from msgspec import Meta, Struct
 
 KMS: Final = "TrentService."
 EXTENSION: Final = "Keystead."
-"""Prefix of Keystead's own operations, in their names as well, so that they cannot clash with those of AWS KMS."""
+"""Prefix of Keystead's own operations. It is part of their names too, so they cannot clash with those of AWS KMS."""
 WITH_DEFAULT_KEY: Final = frozenset({"Keystead.Encrypt", "Keystead.EncryptBatch", "Keystead.GenerateDataKeyBatch"})
 """Operations that use the caller's default key if a request names none. Version 0.1 has none of them."""
 Blob = bytes | bytearray | memoryview
@@ -19,9 +19,9 @@ Timestamp = Annotated[int, Meta(ge=YEAR_1, le=YEAR_9999)] | Annotated[float, Met
 
 
 def action_of(target: str) -> str:
-    """Return the operation of a target; empty if it is not of this service.
+    """Return the operation that an ``X-Amz-Target`` value names, or an empty string if it is for another service.
 
-    Keystead's own operations keep the prefix.
+    The names of Keystead's own operations keep their prefix.
     """
     prefix, separator, name = target.rpartition(".")
     if prefix + separator == EXTENSION:
@@ -58,7 +58,7 @@ class ModelledOperation(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ModelledError(msgspec.Struct, frozen=True, kw_only=True):
-    """An error of the service model. ``fault`` tells a server error from a client error."""
+    """An error of the service model. ``fault`` is true for a server error and false for a client error."""
 
     status: int
     fault: bool

@@ -1,6 +1,7 @@
-"""Encodes responses and errors (``spec/aws-json.md``, "Answers")."""
+"""Encodes the bodies of responses and errors (``spec/aws-json.md``)."""
 
 from collections.abc import Mapping
+from http import HTTPStatus
 from types import MappingProxyType
 from typing import Final
 
@@ -13,8 +14,8 @@ CONTENT_TYPE: Final = "application/x-amz-json-1.1"
 
 COMMON_ERRORS: Final[Mapping[str, int]] = MappingProxyType(
     {
-        # What every operation may answer and no model lists. Clients decide by the name, and KMS answers what is the
-        # caller's fault with 400; the generic table of AWS has 403, 404 and 413 for some.
+        # Any operation can return these. Clients go by the error code, and AWS KMS returns 400 for all client errors,
+        # although the generic AWS table has 403, 404 and 413 for some.
         "AccessDeniedException": 400,
         "ExpiredTokenException": 400,
         "IncompleteSignatureException": 400,
@@ -35,7 +36,7 @@ COMMON_ERRORS: Final[Mapping[str, int]] = MappingProxyType(
 )
 """HTTP status of errors that the service model does not declare."""
 
-INTERNAL_ERROR: Final = 500
+INTERNAL_ERROR: Final = HTTPStatus.INTERNAL_SERVER_ERROR.value
 
 _ENCODER: Final = json.Encoder()
 
@@ -46,12 +47,12 @@ def encode(answer: Shape | None) -> bytes:
 
 
 def error_body(code: str, message: str | None) -> bytes:
-    """Return the body of an error. Omits the message member if there is no message, as AWS KMS does."""
+    """Return the body of an error response. Like AWS KMS, omit the message member if there is no message."""
     member = "Message" if code == "AccessDeniedException" else "message"
     return _ENCODER.encode({"__type": code} if message is None else {"__type": code, member: message})
 
 
 def status_of(code: str) -> int:
-    """Return the HTTP status of an error; 500 for an undeclared one, which is a server error."""
+    """Return the HTTP status for an error code. An unknown code is a server error, 500."""
     modelled = ERRORS.get(code)
     return COMMON_ERRORS.get(code, INTERNAL_ERROR) if modelled is None else modelled.status

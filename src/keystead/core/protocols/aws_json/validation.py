@@ -1,8 +1,8 @@
-"""The precise decoder of request bodies: slower than typed decoding, with exact error messages.
+"""The strict decoder of request bodies: slower than msgspec's typed decoding, but with exact error messages.
 
-Accepts and returns the same as typed decoding. ``decoding`` uses it for bodies that typed decoding refuses or may
-accept wrongly. A wrong type raises SerializationException at once; violated constraints are collected into one
-ValidationException.
+Both decoders return the same request for a valid body. ``decoding`` falls back on this one for bodies that typed
+decoding rejects or may wrongly accept. A wrong type raises SerializationException immediately; constraint violations
+are collected into one ValidationException.
 """
 
 from binascii import a2b_base64, b2a_base64
@@ -23,7 +23,7 @@ UNREADABLE: Final = (MsgspecError, UnicodeDecodeError, RecursionError)
 """Exceptions that msgspec raises for invalid input."""
 
 ENOUGH_CLAUSES: Final = 100
-"""Stop checking list elements after this many errors: each ``{},`` of 3 bytes could add 200 to the response."""
+"""Validation of list elements stops here, because each 3-byte ``{},`` could add 200 bytes to the response."""
 
 _OBJECT: Final = json.Decoder(dict[str, Raw])
 _LIST: Final = json.Decoder(list[Raw])
@@ -36,14 +36,14 @@ _TIMESTAMP: Final[json.Decoder[int | float]] = json.Decoder(Timestamp)
 
 
 def read_precisely(shape: type[Shape], body: bytes) -> Shape:
-    """Return the request of this shape in the body.
+    """Decode a request body as ``shape``, reporting errors as AWS KMS does.
 
     Raises:
-        ServiceError: SerializationException for bytes that are not a JSON object in UTF-8 or have a member of another
-            type; ValidationException with all violated constraints. Neither quotes a secret.
+        ServiceError: SerializationException if the body is not a UTF-8 JSON object or a member has the wrong type;
+            ValidationException with all violated constraints. Neither message quotes a secret.
     """
     if not is_utf8(body):
-        raise ServiceError("SerializationException", "The request body is not UTF-8.")
+        raise ServiceError("SerializationException", "The request body is not valid UTF-8.")
     broken: list[str] = []
     request = _value(_declared(shape), body, "", broken)
     if broken:
@@ -54,7 +54,7 @@ def read_precisely(shape: type[Shape], body: bytes) -> Shape:
 
 @cache
 def _declared(shape: type[Shape]) -> Kind:
-    """Return the shape's kind, cached because inspection is slow."""
+    """Return the member type of a shape; cached, because inspection is slow."""
     return kind_of(inspect.type_info(shape))
 
 
@@ -69,7 +69,7 @@ def is_utf8(body: bytes) -> bool:
 
 
 def _value(kind: Kind, raw: bytes, place: str, broken: list[str]) -> object:
-    """Return the decoded value, and add a clause to ``broken`` for each violated constraint."""
+    """Decode a value, and append a message to ``violations`` for each constraint that it violates."""
     value: object
     match kind.type:
         case inspect.StructType():
@@ -85,7 +85,7 @@ def _value(kind: Kind, raw: bytes, place: str, broken: list[str]) -> object:
 
 
 def _structure(declared: inspect.StructType, members: dict[str, Raw], place: str, broken: list[str]) -> object:
-    """Return the structure, or None if anything is broken, because then no request is returned."""
+    """Decode a structure. Return None after any violation, because the request will be rejected anyway."""
     values: dict[str, object] = {}
     for field in declared.fields:
         name = field.encode_name
@@ -111,7 +111,7 @@ def _list(declared: inspect.ListType, raw: bytes, place: str, broken: list[str])
 def _structures(
     item: Kind, declared: inspect.StructType, elements: list[Raw], place: str, broken: list[str]
 ) -> Sequence[object]:
-    """Return the structures. Valid ones without blobs take the fast decoder, because there may be thousands."""
+    """Decode a list of structures. There may be thousands, so valid ones without blobs use the fast decoder."""
     typed, values = json.Decoder(declared.cls), list[object]()
     has_blobs = any(isinstance(kind_of(field.type).type, inspect.BytesType) for field in declared.fields)
     for number, raw in enumerate(elements, start=1):
@@ -140,7 +140,7 @@ def _map(item: Kind, raw: bytes, place: str, broken: list[str]) -> Mapping[str, 
 
 
 def _texts(decoder: json.Decoder[T], raw: bytes, place: str, whole: json.Decoder[Any], expected: str) -> T:
-    """Return the strings and nulls in a list or map."""
+    """Decode a list or map whose values are strings or null."""
     with suppress(*UNREADABLE):
         return decoder.decode(raw)
     _parse(whole, raw, place, expected)
