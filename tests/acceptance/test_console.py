@@ -148,7 +148,7 @@ def test_the_life_of_a_key(page, service, kms):
     page.get_by_label("also shred").check()
     page.keyboard.press("Enter")
     key = re.search(
-        r"The key (\S+) is created, without the alias", page.get_by_role("alert").locator(".notice").inner_text()
+        r"The key (\S+) was created, but its alias was not", page.get_by_role("alert").locator(".notice").inner_text()
     )[1]
     page.get_by_label("Alias").fill("whole")
     page.keyboard.press("Enter")
@@ -194,7 +194,7 @@ def suspend(page, service, key):
     page.get_by_role("button", name="Suspend").click()
     page.get_by_label("To confirm").fill(key[-6:])
     for content, shown in (
-        (private, "Nothing of it was sent"),
+        (private, "Nothing was sent"),
         (public.public_bytes(serialization.Encoding.PEM, form), "This key is suspended"),
     ):
         page.get_by_label("Your public key").set_input_files(
@@ -278,7 +278,7 @@ def test_an_answer_about_another_key_offers_no_change(page, kms):
     for answer in ({"KeyId": shown["KeyId"], "Arn": other["Arn"]}, {"KeyId": other["KeyId"], "Arn": other["Arn"]}):
         page.route("**/DescribeKey", lambda route, _, answer=answer: route.fulfill(json={"KeyMetadata": answer}))
         go(page, f"#/keys/{shown['KeyId']}?{answer['KeyId']}")
-        expect(page.get_by_role("alert")).to_contain_text("describes another key")
+        expect(page.get_by_role("alert")).to_contain_text("returned a different key")
 
 
 def test_events_by_key_and_caller(page, kms):
@@ -302,7 +302,7 @@ def test_events_by_key_and_caller(page, kms):
     page.get_by_text("As a table").click()
     assert barriers(page) == []
     go(page, f"#/events?key={key}&caller=nobody")
-    expect(page.get_by_text("No such events.")).to_be_visible()
+    expect(page.get_by_text("No matching events.")).to_be_visible()
 
 
 def test_the_domain_is_shown_once_an_operator_allows_it(page, service):
@@ -317,11 +317,11 @@ def test_the_domain_is_shown_once_an_operator_allows_it(page, service):
     module.send_signal(signal.SIGSTOP)
     try:
         page.reload()
-        expect(page.get_by_text("No answer from module-2")).to_be_visible()
+        expect(page.get_by_text("No response from module-2")).to_be_visible()
     finally:
         module.send_signal(signal.SIGCONT)
     expect(page.locator("[aria-current=step]")).to_have_text(re.compile("Retire the old one|Drop it"))
-    expect(page.get_by_role("row").filter(has_text="module-1")).to_contain_text("Answers")
+    expect(page.get_by_role("row").filter(has_text="module-1")).to_contain_text("Reachable")
     expect(page.get_by_role("group", name="Versions").locator("tbody tr")).to_contain_text(["2add-domain-key"])
     assert barriers(page) == []
 
@@ -340,7 +340,7 @@ def test_hours_say_whether_their_events_are_complete(page):
     go(page, "#/events?hours=6")
     titles = page.locator(".bars > div").evaluate_all("(bars) => bars.map((bar) => bar.title.split(/: |,/)[1])")
     assert titles == [*["at least 0 events"] * 3, "at least 1 event", "2 events", "1 event"]
-    expect(page.locator(".notice")).to_contain_text(["Module abc does not answer", "Older events may be missing"])
+    expect(page.locator(".notice")).to_contain_text(["Module abc does not respond", "Older events may be missing"])
     expect(page.locator(".ranking li").first).to_have_text("account 1111222233334")
 
 

@@ -338,7 +338,9 @@ def _moment(text: str, now: int) -> int:
         try:
             return now - duration(text)
         except UsageError:
-            raise UsageError(f"{text!r} is not a time", "write 2026-01-31T12:00, or 2h for two hours ago") from None
+            raise UsageError(
+                f"{text!r} is not a time", "use a time like 2026-01-31T12:00, or 2h for two hours ago"
+            ) from None
     return int((read if read.tzinfo else read.replace(tzinfo=UTC)).timestamp() * 1000)
 
 
@@ -346,7 +348,7 @@ def _request_id(text: str) -> bytes:
     try:
         return UUID(text).bytes
     except ValueError:
-        raise UsageError(f"{text!r} is not a request id", "give the UUID from the client's response") from None
+        raise UsageError(f"{text!r} is not a request id", "use the UUID from the client's response") from None
 
 
 def _digest(text: str) -> bytes:
@@ -356,7 +358,7 @@ def _digest(text: str) -> bytes:
         digest = b""
     if len(digest) != blocks.DIGEST:
         raise UsageError(
-            f"{text!r} is not a head", "give the 64 hexadecimal digits that keystead audit verify prints as head"
+            f"{text!r} is not a head digest", "use the 64 hexadecimal digits that keystead audit verify prints as head"
         )
     return digest
 

@@ -1,4 +1,4 @@
-"""Offers the audit trail of a process to others, if its configuration says so."""
+"""Serves a service's audit trail to the archiver, if the service is configured to do so."""
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -23,9 +23,10 @@ async def offered(
     removed: Callable[[int], object],
     connection: Callable[..., ChannelHandler] = ArchiverConnection,
 ) -> AsyncIterator[None]:
-    """Listen for the archiver within the block. ``refused`` and ``removed`` write the log.
+    """Listen for the archiver while the context is active.
 
-    ``connection`` has the arguments of ArchiverConnection, and may serve others too.
+    ``on_refusal`` and ``on_removal`` are logging callbacks. ``connection`` takes the arguments of ArchiverConnection,
+    and may also serve other clients.
     """
     if configuration.audit_listen is None:
         yield

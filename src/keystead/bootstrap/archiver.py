@@ -1,4 +1,4 @@
-"""The recipe of the archiver of audit trails."""
+"""Entry point of the archiver, which copies audit trails to archives and log collectors."""
 
 import asyncio
 import platform
@@ -30,7 +30,7 @@ _BUCKET: Final = "s3://"
 _COLLECTOR: Final = "syslog+tls://"
 _SEE: Final = "see docs/how-to/audit-trail.md"
 THREADS: Final = 64
-"""Most destinations in use at once. Each may block a thread for long, such as a network file system."""
+"""Limits concurrent destinations. Each one, such as a network file system, can block a thread for a long time."""
 
 
 def serve(config: Path) -> int:
@@ -72,9 +72,9 @@ async def _serve(configuration: AuditConfiguration, archiver: Archiver) -> None:
 
 
 def destinations(configuration: AuditConfiguration) -> tuple[Sequence[Archive], Sequence[Collector]]:
-    """Return the archives and the log collectors; raises OperatorError."""
+    """Return the configured archives and log collectors; raises OperatorError."""
     if not configuration.destinations:
-        raise UsageError("destinations is empty", f"name an archive or a log collector; {_SEE}")
+        raise UsageError("destinations is empty", f"specify an archive or a log collector; {_SEE}")
     collectors = [one for one in configuration.destinations if one.startswith(_COLLECTOR)]
     archives = [archive_at(one) for one in configuration.destinations if one not in collectors]
     tls = _collector_tls(configuration) if collectors else None
@@ -82,7 +82,7 @@ def destinations(configuration: AuditConfiguration) -> tuple[Sequence[Archive], 
 
 
 def archive_at(place: str) -> Archive:
-    """Return the archive at a URL, or in a directory, which need not exist now; raises OperatorError."""
+    """Return the archive at an S3 URL or in a directory, which need not exist yet; raises OperatorError."""
     if "://" not in place:
         return DirectoryArchive(Path(place), HostDisk)
     if not place.startswith(_BUCKET):
@@ -105,14 +105,15 @@ def _collector_tls(configuration: AuditConfiguration) -> ssl.SSLContext:
             tls.load_cert_chain(configuration.collector_cert, password="")
     except (ssl.SSLError, OSError) as error:
         raise OperatorError(
-            f"cannot use collector_authorities or collector_cert: {error.strerror or error}", f"name PEM files; {_SEE}"
+            f"cannot use collector_authorities or collector_cert: {error.strerror or error}",
+            f"specify PEM files; {_SEE}",
         ) from None
     tls.minimum_version = ssl.TLSVersion.TLSv1_2
     return tls
 
 
 def _address(place: str) -> tuple[str, int]:
-    """Return host and port of a log collector; raises UsageError."""
+    """Return the host and port of a log collector URL; raises UsageError."""
     try:
         parts = urlsplit(place)
         host, port = parts.hostname, parts.port or PORT

@@ -1,4 +1,4 @@
-"""Constructs the continuous backup of a coordinator, and opens backup targets for it and for commands."""
+"""Builds a coordinator's continuous backup, and opens backup targets for the coordinator and for commands."""
 
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -56,7 +56,10 @@ def build_continuous_backup(
 
 
 def open_segment_store(target: str, s3: S3Settings | None, stream_key: bytes) -> SegmentStore:
-    """Return the segments under a key in a directory or bucket, without contacting it; raises OperatorError."""
+    """Return the store for a stream key's segments in a directory or bucket, without connecting to it.
+
+    Raises OperatorError.
+    """
     stream_id = derive_stream_id(stream_key)
     if "://" not in target:
         if s3 is not None:
@@ -70,7 +73,7 @@ def open_segment_store(target: str, s3: S3Settings | None, stream_key: bytes) ->
         # The URL may contain a password, so it is not repeated.
         raise UsageError("the target is neither a directory nor a bucket", "write a path, or s3://BUCKET/PREFIX")
     if s3 is None:
-        raise UsageError(f"{target} needs credentials", f"name a file with --s3-settings; see {HOW_TO}")
+        raise UsageError(f"{target} needs credentials", f"specify a file with --s3-settings; see {HOW_TO}")
     try:
         from keystead.services.coordinator.continuous_backup.s3 import BucketTarget  # noqa: PLC0415 - optional
     except ImportError:
@@ -79,4 +82,4 @@ def open_segment_store(target: str, s3: S3Settings | None, stream_key: bytes) ->
         prefix = f"{url.path.strip('/')}/{stream_id}/".lstrip("/")
         return SegmentStore(BucketTarget(url.netloc, prefix, s3), stream_key)
     except PeerUnavailable as error:
-        raise UsageError(f"cannot use {target}: {error}", "correct the file after --s3-settings") from None
+        raise UsageError(f"cannot use {target}: {error}", "correct the file given with --s3-settings") from None

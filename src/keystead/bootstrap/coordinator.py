@@ -1,8 +1,11 @@
-"""The recipe of the coordinator."""
+"""Entry point of the coordinator, which installs domain changes and rotates domain keys.
+
+Every host runs a coordinator. All of them maintain a journal copy and the continuous backup; only the one that holds
+the leader lease coordinates the domain.
+"""
 
 import asyncio
 import socket
-from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -54,23 +57,22 @@ from keystead.transport import connected_modules, module_client, unix
 from keystead.transport.frame_client import FrameClient
 
 _LEAD: Final = "coordinator"
-"""Name of the lease that the leading coordinator has."""
 
 
 class RotationParts(msgspec.Struct, frozen=True, kw_only=True):
-    """The parts that rotate domain keys."""
+    """The components that rotate domain keys."""
 
     handler: RotationHandler
     frame_client: FrameClient
     rotator: Rotator
 
     def start(self, tasks: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
-        """Run the parts in the group."""
+        """Start the components' background tasks in a task group, and return the tasks."""
         return [tasks.create_task(task) for task in (self.frame_client.run(), self.rotator.run(), self.handler.count())]
 
 
 class WatchedParts(msgspec.Struct, eq=False):
-    """What health and metrics are made of; empty until this coordinator leads."""
+    """The sources of health checks and metrics. The leader adds its own components when it takes over."""
 
     coordinator: Coordinator | None = None
     measured: list[ReadSamples] = []
@@ -85,7 +87,7 @@ def rotation_parts(
     randomness: Randomness,
     report: Reporter,
 ) -> RotationParts:
-    """Return the parts that rotate domain keys; the coordinator asks the rotator for objections to a change."""
+    """Construct the components that rotate domain keys, and let the rotator veto domain changes."""
     identity = operator_identity(configuration.operator_key)
     frame_client = FrameClient(
         network, configuration.modules, identity, ledger.LedgerView(coordinator.ledger), clock, randomness
@@ -141,30 +143,19 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
     stopped = asyncio.create_task(until_stopped())
     watched_parts = WatchedParts(measured=[journal.samples, backup.samples])
 
-    def leader() -> str | None:
+    def get_leader_address() -> str | None:
         return load_role(config, CoordinatorConfiguration).others.get(database.other_holder)
-
-    async def monitoring_report() -> Report:
-        coordinator = watched_parts.coordinator
-        samples = [sample for samples in watched_parts.measured for sample in samples()]
-        problem = ""
-        if coordinator is not None:
-            problem, of_backup = await asyncio.gather(
-                problem_of_keys(database, coordinator.ledger), samples_of_backup(database, coordinator.ledger)
-            )
-            samples += of_backup
-        return Report(problem, (metrics.LEADS.sample(coordinator is not None), *measured_database.samples(), *samples))
 
     group = configuration.group_may_connect
     try:
         async with watched(
-            monitoring_report,
+            partial(_build_monitoring_report, watched_parts, database, measured_database),
             HostClock(),
             configuration.monitoring,
             configuration.metrics_port,
             group_may_connect=group,
         ):
-            if await standby.until_leading(database, network, configuration.listen, leader, stopped):
+            if await standby.until_leading(database, network, configuration.listen, get_leader_address, stopped):
                 log.info("leads")
                 await _lead(config, configuration, database, network, stopped, log, watched_parts, journal)
     finally:
@@ -173,6 +164,19 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
         backing_up.cancel()
         await journal_copy.close()
         await database.close()
+
+
+async def _build_monitoring_report(monitored: WatchedParts, lease: Lease, database: MeasuredDatabase) -> Report:
+    """Collect health and metrics. Only the leader reports on keys and backups."""
+    coordinator = monitored.coordinator
+    samples = [sample for read_samples in monitored.measured for sample in read_samples()]
+    problem = ""
+    if coordinator is not None:
+        problem, backup_samples = await asyncio.gather(
+            problem_of_keys(lease, coordinator.ledger), samples_of_backup(lease, coordinator.ledger)
+        )
+        samples += backup_samples
+    return Report(problem, (metrics.LEADS.sample(coordinator is not None), *database.samples(), *samples))
 
 
 async def _is_member(configuration: CoordinatorConfiguration, database: Database) -> bool:
@@ -191,17 +195,36 @@ async def _lead(
     watched_parts: WatchedParts,
     journal: JournalKeeper,
 ) -> None:
-    """Coordinate the domain until this process is stopped, or another coordinator has taken over.
+    """Coordinate the domain until this process is stopped or another coordinator becomes the leader.
 
-    Adds what others watch meanwhile to ``watched_parts``.
+    Registers the leader's components in ``monitored``, so that health checks and metrics include them.
     """
-    clock, randomness = HostClock(), SystemRandomness()
+    coordinator = await _resume_coordinator(configuration, database, log)
+    rotation = rotation_parts(configuration, coordinator, database, network, HostClock(), SystemRandomness(), log.info)
+
+    async def check_installation(entry: ledger.Entry) -> None:
+        await journal.check_domain_change(entry.successor.request.change)
+        await rotation.rotator.check_installation(entry)
+
+    coordinator.objections = check_installation
+    async with asyncio.TaskGroup() as tasks:
+        leader = _LeaderComponents(configuration, coordinator, rotation, database, network, log, tasks)
+        watched_parts.measured += [leader.monitoring.samples, rotation.rotator.samples]
+        watched_parts.coordinator = coordinator
+        listener = await network.listen(configuration.listen, lambda: server.OperatorConnection(leader.handler))
+        leader.start(config)
+        await _wait_for_end_of_leadership(coordinator, database, stopped, log, tasks)
+        await listener.close()
+        leader.stop()
+
+
+async def _resume_coordinator(configuration: CoordinatorConfiguration, database: Database, log: Log) -> Coordinator:
+    """Rebuild missing domain tokens in the database, and resume any unfinished installation; raises OperatorError."""
+    clock = HostClock()
     disk = HostDisk(Path(configuration.domain_directory), public=True)
-    documents, tokens, fence = (
-        domain_directory.Documents(disk),
-        domain_tokens.SqlTokenRepository(database),
-        key_writer.SqlDomainKeyFence(database),
-    )
+    documents = domain_directory.Documents(disk)
+    tokens = domain_tokens.SqlTokenRepository(database)
+    fence = key_writer.SqlDomainKeyFence(database)
     coordinator = Coordinator(_ledger(configuration, disk), tokens, fence, documents, clock, log.info)
     try:
         await rebuilding.rebuild(_ledger(configuration, disk), documents, tokens, fence, clock, log.info)
@@ -210,81 +233,103 @@ async def _lead(
         raise OperatorError(
             f"the token repository does not continue the genesis: {refusal}", "restore the repository from a backup"
         ) from refusal
-    rotation = rotation_parts(configuration, coordinator, database, network, clock, randomness, log.info)
+    return coordinator
 
-    async def check_installation(entry: ledger.Entry) -> None:
-        await journal.check_domain_change(entry.successor.request.change)
-        await rotation.rotator.check_installation(entry)
 
-    coordinator.objections = check_installation
-    async with asyncio.TaskGroup() as tasks:
-        installers = installer.Installers(
-            lambda address: installer.Installer(
-                coordinator, network, address, clock, randomness, partial(log.rarely, "warning")
-            ),
-            tasks,
+class _LeaderComponents:
+    """The components that run only while this coordinator is the leader."""
+
+    def __init__(
+        self,
+        configuration: CoordinatorConfiguration,
+        coordinator: Coordinator,
+        rotation: RotationParts,
+        database: Database,
+        network: Network,
+        log: Log,
+        tasks: asyncio.TaskGroup,
+    ) -> None:
+        """Construct the components, and start one installer per module in ``tasks``."""
+        clock, randomness = HostClock(), SystemRandomness()
+        warn = partial(log.rarely, "warning")
+        self._rotation = rotation
+        self._log = log
+        self._task_group = tasks
+        self._background_tasks: list[asyncio.Task[None]] = []
+        self._installers = installer.Installers(
+            lambda address: installer.Installer(coordinator, network, address, clock, randomness, warn), tasks
         )
-        installers.use(configuration.modules)
+        self._installers.use(configuration.modules)
         clients = connected_modules.ModuleClients(
             lambda address: module_client.ModuleClient(network, address, randomness), configuration.modules
         )
-        reader, keys = key_reader.SqlKeyReader(database), key_writer.SqlKeyWriter(database)
-        discarding = key_maintenance.DamageDiscarder(coordinator.ledger, reader, keys, clients, clock, log.info)
-        levels = format_levels.FormatLevels(
-            schema.SqlLevelRepository(database), clients, coordinator.ledger, partial(log.rarely, "warning")
+        self._clients = clients
+        reader, writer = key_reader.SqlKeyReader(database), key_writer.SqlKeyWriter(database)
+        discarder = key_maintenance.DamageDiscarder(coordinator.ledger, reader, writer, clients, clock, log.info)
+        self._levels = format_levels.FormatLevels(
+            schema.SqlLevelRepository(database), clients, coordinator.ledger, warn
         )
-        handler = server.RequestHandler(coordinator, installers, rotation.handler, discarding, levels)
-        monitoring = Monitoring(
+        self.handler = server.RequestHandler(coordinator, self._installers, rotation.handler, discarder, self._levels)
+        self.monitoring = Monitoring(
             webhooks_at(configuration.notify, randomness, log.warning),
             configuration.notify_after * 1000,
-            handler.status,
+            self.handler.status,
             clients,
             clock,
             log.warning,
         )
-        watched_parts.measured += [monitoring.samples, rotation.rotator.samples]
-        watched_parts.coordinator = coordinator
-        sweep = key_maintenance.KeySweeper(reader, keys, clients, log.info)
-        forwarded = forwarded_changes.ForwardedChangeWriter(
-            keys,
-            clients,
-            levels.newest_level,
-            lambda: coordinator.ledger.newest[0].members,
-            partial(log.rarely, "warning"),
+        self._sweeper = key_maintenance.KeySweeper(reader, writer, clients, log.info)
+        self._forwarded_changes = forwarded_changes.ForwardedChangeWriter(
+            writer, clients, self._levels.newest_level, lambda: coordinator.ledger.newest[0].members, warn
         )
-        listener = await network.listen(configuration.listen, lambda: server.OperatorConnection(handler))
 
-        def use(modules: Sequence[str]) -> None:
-            installers.use(modules)
-            clients.use(modules)
-            rotation.frame_client.use(modules)
-
-        following = follow_modules(
-            config,
-            CoordinatorConfiguration,
-            lambda found: use(found.modules),
-            log.reporter("configuration_not_followed"),
+    def start(self, config: Path) -> None:
+        """Start the background tasks, one of which reloads the module addresses from the file ``config``."""
+        reload_modules = follow_modules(
+            config, CoordinatorConfiguration, self._use_modules, self._log.reporter("configuration_not_followed")
         )
-        lasting = rotation.start(tasks)
-        lasting += map(tasks.create_task, (clients.run(), monitoring.run(), sweep.run(), levels.run(), following))
-        lasting.append(tasks.create_task(forwarded.run()))
-        lost = tasks.create_task(database.until_lost())
-        rolled_back = tasks.create_task(domain_rollback.wait_for_lost_versions(coordinator.ledger, database))
-        await asyncio.wait((stopped, lost, rolled_back), return_when=asyncio.FIRST_COMPLETED)
-        if rolled_back.done():
-            log.error("domain_versions_lost")  # the next start stores them again, from the domain's documents
-        rolled_back.cancel()
-        if lost.done():
-            log.warning("lead_lost")  # the next start waits for the lead again
-        lost.cancel()
-        await listener.close()
-        for task in lasting:
+        self._background_tasks = self._rotation.start(self._task_group)
+        self._background_tasks += map(
+            self._task_group.create_task,
+            (
+                self._clients.run(),
+                self.monitoring.run(),
+                self._sweeper.run(),
+                self._levels.run(),
+                reload_modules,
+                self._forwarded_changes.run(),
+            ),
+        )
+
+    def stop(self) -> None:
+        """Cancel the background tasks and the installers."""
+        for task in self._background_tasks:
             task.cancel()
-        installers.stop()
+        self._installers.stop()
+
+    def _use_modules(self, configuration: CoordinatorConfiguration) -> None:
+        self._installers.use(configuration.modules)
+        self._clients.use(configuration.modules)
+        self._rotation.frame_client.use(configuration.modules)
+
+
+async def _wait_for_end_of_leadership(
+    coordinator: Coordinator, lease: Lease, stopped: asyncio.Task[None], log: Log, tasks: asyncio.TaskGroup
+) -> None:
+    """Wait until the process is stopped, the lease is lost, or the database has lost domain versions."""
+    lease_lost = tasks.create_task(lease.until_lost())
+    rolled_back = tasks.create_task(domain_rollback.wait_for_lost_versions(coordinator.ledger, lease))
+    await asyncio.wait((stopped, lease_lost, rolled_back), return_when=asyncio.FIRST_COMPLETED)
+    if rolled_back.done():
+        log.error("domain_versions_lost")  # the next start stores them again, from the domain's documents
+    rolled_back.cancel()
+    if lease_lost.done():
+        log.warning("lead_lost")  # the next start waits to become the leader again
+    lease_lost.cancel()
 
 
 async def _warn_about_losses(repository: str, log: Log) -> None:
-    """Log what could make the database lose acknowledged changes."""
+    """Log each PostgreSQL setting that could cause the loss of acknowledged changes."""
     from keystead.persistence.postgresql import durability_concerns  # noqa: PLC0415 - takes 70 ms to load
 
     with suppress(RepositoryUnavailable):  # the next statement reports it
@@ -309,12 +354,13 @@ def _ledger(configuration: CoordinatorConfiguration, disk: HostDisk) -> ledger.L
     genesis = disk.read(domain_directory.GENESIS)
     if genesis is None:
         raise OperatorError(
-            f"there is no genesis in {configuration.domain_directory}", "copy it there from another host of the domain"
+            f"there is no genesis document in {configuration.domain_directory}",
+            "copy it there from another host of the domain",
         )
     try:
         return ledger.Ledger(genesis, DomainId(bytes.fromhex(configuration.domain)))
     except (ValueError, Refusal) as error:
         raise OperatorError(
-            f"{configuration.domain_directory} does not prove the domain {configuration.domain}: {error}",
+            f"cannot verify domain {configuration.domain} from {configuration.domain_directory}: {error}",
             "correct the configuration, or copy the domain directory of the installation here",
         ) from None

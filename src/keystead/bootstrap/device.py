@@ -1,4 +1,4 @@
-"""The recipe of the device service."""
+"""Entry point of the device service, which uses a hardware security module (HSM) for one security module."""
 
 from functools import partial
 from pathlib import Path
@@ -21,7 +21,7 @@ from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.unix import UnixNetwork
 
 _NAME: Final = "name"
-"""File with the random name of the module's keys in the device, which may have keys of other modules too."""
+"""Holds the random name of this module's keys in the HSM, which may also contain other modules' keys."""
 _NAME_SIZE: Final = 8
 
 
@@ -67,10 +67,10 @@ async def _serve(configuration: DeviceConfiguration) -> None:
 
 
 def _published(configuration: DeviceConfiguration, opened: list[DomainDirectory]) -> DomainDirectory:
-    """Return the present documents of the domain; raises OperatorError, Refusal.
+    """Return the domain's current documents; raises OperatorError or Refusal.
 
-    They are read from the start once: ``opened`` keeps them. Before the first start of the service has founded the
-    domain, nobody needs them.
+    The first call verifies them from the genesis and stores them in ``cache``; later calls only refresh them. Loading
+    is lazy because the domain does not exist until the first start of Keystead has founded it.
     """
     if opened:
         opened[0].refresh()
@@ -79,13 +79,15 @@ def _published(configuration: DeviceConfiguration, opened: list[DomainDirectory]
         try:
             domain = decode_text(file.read_bytes()).strip()
         except (OSError, FormatError):
-            raise OperatorError(f"cannot read the domain's id in {file}", "name a file in domain_file") from None
+            raise OperatorError(
+                f"cannot read the domain's id in {file}", "check domain_file in the configuration"
+            ) from None
         opened.append(pinned_domain(configuration.domain_directory, domain))
     return opened[0]
 
 
 def _name(disk: Disk) -> bytes:
-    """Return the name of the module's keys; the first start creates it."""
+    """Return the name of the module's keys in the HSM, generating it on the first start."""
     name = disk.read(_NAME)
     if name is None:
         name = SystemRandomness().token(_NAME_SIZE)

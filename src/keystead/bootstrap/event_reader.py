@@ -1,4 +1,4 @@
-"""The recipe of the event reader."""
+"""Entry point of the event reader, which indexes audit trails so that accounts can look up their events."""
 
 import asyncio
 import os
@@ -26,7 +26,7 @@ from keystead.transport.unix import UnixNetwork
 
 _INDEX: Final = "index.sqlite"
 _NICENESS: Final = 10
-"""On a busy host, requests come before the index of what they did."""
+"""Lowers this process's CPU priority: on a busy host, serving requests matters more than indexing them."""
 
 
 def serve(config: Path) -> int:
@@ -46,7 +46,7 @@ async def _serve(configuration: EventsConfiguration, domain: DomainDirectory) ->
         index = EventIndex(Path(configuration.directory) / _INDEX)
     except sqlite3.Error as error:
         raise OperatorError(
-            f"cannot make the index in {configuration.directory}: {error}", "check its owner, and the disk"
+            f"cannot create the event index in {configuration.directory}: {error}", "check its owner, and the disk"
         ) from None
     reader = EventReader(
         UnixNetwork(),
@@ -58,7 +58,7 @@ async def _serve(configuration: EventsConfiguration, domain: DomainDirectory) ->
         partial(log.rarely, "warning"),
     )
 
-    def refused(error: Exception) -> None:
+    def log_rejection(error: Exception) -> None:
         log.rarely("warning", "lookup_refused", kind=type(error).__name__)
 
     async def monitoring_report() -> Report:
@@ -74,7 +74,7 @@ async def _serve(configuration: EventsConfiguration, domain: DomainDirectory) ->
             tasks.create_task(follow(domain, log.reporter("domain_directory_not_followed"))),
         ]
         listener = await UnixNetwork(group_may_connect=group).listen(
-            configuration.listen, lambda: RequestConnection(reader.answer, refused)
+            configuration.listen, lambda: RequestConnection(reader.answer, log_rejection)
         )
         await until_stopped()
         await listener.close()

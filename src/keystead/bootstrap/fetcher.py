@@ -1,4 +1,4 @@
-"""The recipe of the fetcher."""
+"""Entry point of the fetcher, which downloads the public keys of identity providers."""
 
 import ssl
 from pathlib import Path
@@ -35,7 +35,7 @@ async def _serve(configuration: FetcherConfiguration, tls: ssl.SSLContext) -> No
     report = log.reporter("keys_not_fetched")
     fetching = Fetching(issuers.key_set, report, clock)
 
-    def failed(error: Exception) -> None:
+    def log_failure(error: Exception) -> None:
         report(type(error).__name__)
 
     async def monitoring_report() -> Report:
@@ -44,13 +44,13 @@ async def _serve(configuration: FetcherConfiguration, tls: ssl.SSLContext) -> No
     group = configuration.group_may_connect
     async with watched(monitoring_report, clock, configuration.monitoring, group_may_connect=group):
         network = UnixNetwork(group_may_connect=group)
-        listener = await network.listen(configuration.listen, lambda: RequestConnection(fetching.answer, failed))
+        listener = await network.listen(configuration.listen, lambda: RequestConnection(fetching.answer, log_failure))
         await until_stopped()
         await listener.close()
 
 
 def _tls(authorities: str) -> ssl.SSLContext:
-    """Return what verifies issuers' certificates; raises OperatorError."""
+    """Return the TLS context that verifies identity providers' certificates; raises OperatorError."""
     context = ssl.create_default_context()
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     try:
@@ -58,6 +58,6 @@ def _tls(authorities: str) -> ssl.SSLContext:
             context.load_verify_locations(authorities)
     except OSError as error:
         raise OperatorError(
-            f"cannot use the certificates in {authorities}: {error.strerror or error}", f"name a PEM file; {_SEE}"
+            f"cannot use the certificates in {authorities}: {error.strerror or error}", f"specify a PEM file; {_SEE}"
         ) from None
     return context

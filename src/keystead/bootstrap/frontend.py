@@ -1,10 +1,9 @@
-"""The recipe of the front end."""
+"""Entry point of the front end, which serves the AWS KMS API over HTTP."""
 
 import asyncio
 import os
 import socket
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Sequence
-from contextlib import AbstractAsyncContextManager
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -23,7 +22,7 @@ from keystead.core.protocols.aws_json.extension import DESCRIBE_DOMAIN, LOOKUP_E
 from keystead.core.protocols.monitoring import Report
 from keystead.core.request_ids import RequestIds
 from keystead.host import cores, other_hosts, request_quotas, role_configuration, system
-from keystead.host.listener import Certificate, check_exposure, open_listener, served_certificate
+from keystead.host.listener import check_exposure, open_listener, served_certificate
 from keystead.identifiers import Region
 from keystead.key_requests.admission import Admission
 from keystead.persistence import domain_directory
@@ -44,28 +43,29 @@ from keystead.transport import authentication_client, unix
 from keystead.transport.event_readers import EventReaders
 from keystead.transport.http.balance import Balance, SharedLoads
 from keystead.transport.http.server import Server
+from keystead.transport.session_keeper import OperatorIdentity
 from keystead.transport.shared_counts import SharedCounts
 from keystead.transport.shared_stamps import SharedStamps
 
 
 class _Siblings(msgspec.Struct, frozen=True):
-    """What the front ends of a host have in common, if there are several."""
+    """The socket and shared memory that a host's front end processes have in common, if there are several."""
 
     listener: socket.socket
-    """The one address for clients."""
+    """The listening socket on which all of them accept clients."""
     loads: SharedLoads
     counts: SharedCounts
-    """Of requests, since the quotas hold for all together."""
+    """Request counts, because quotas apply to all processes together."""
     stamps: SharedStamps
-    """Of keys and aliases, so that each change is effective at once."""
+    """Cache invalidation stamps for keys and aliases, so that a change takes effect in all processes at once."""
 
 
 def serve(config: Path) -> int:
-    """Run the front ends of a host until a signal stops them, and finish the requests in flight.
+    """Run this host's front ends until a signal stops them, then finish the requests in flight.
 
     Raises OperatorError.
     """
-    hide_memory()  # also from those who read it after a mistake in the configuration
+    hide_memory()  # before reading anything: the workers harden themselves only after the fork
     configuration = other_hosts.load_role(config, role_configuration.CryptographyConfiguration)
     count = cores.front_ends(cores.chosen(configuration.cores))
     siblings = None
@@ -84,122 +84,172 @@ def serve(config: Path) -> int:
 def _serve_one(
     config: Path, configuration: role_configuration.CryptographyConfiguration, number: int, siblings: _Siblings | None
 ) -> int:
-    """Run a front end; ``siblings`` is None if it is the only one."""
+    """Run one front end process; ``shared`` is None if it is the only one on this host."""
     harden_process(strict=False)
-    certificate = served_certificate(configuration.tls_cert, configuration.tls_key)
-    check_exposure(configuration.host, tls=certificate is not None)
-    quotas = request_quotas.rates(configuration.request_quotas, configuration.front_ends)
-    identity = configured.operator_identity(configuration.operator_key)
-    clock, randomness, network = system.HostClock(), SystemRandomness(), unix.UnixNetwork()
-    log = Log("cryptography", clock)
-    own, others = _authentication_services(configuration, number)
-    authentication = authentication_client.AuthenticationClient(network, own, identity.operator, identity.key, others)
-    domains = configured.pinned_domains(configuration.regions)
-    for region in configuration.regions:
-        asyncio.run(require_repository(region.repository))
-    # A single front end draws its module by lot, since it may be one of many pods.
-    sharing, counts, balance = ALONE, None, None
-    if siblings is not None:
-        sharing, counts = Sharing(number - 1, siblings.stamps), siblings.counts
-        balance = Balance(siblings.loads, number, clock, system.demanded)
-    most = configuration.most_keys
-    served = [
-        serve_region(region, domains, identity, network, clock, randomness, most, sharing)
-        for region in configuration.regions
-    ]
-    use_modules = configured.use_in_each_region({region.region: region.pool for region in served})
-
-    clocks = ClockComparison(network, clock, _database_time(served, configuration))
-
-    def use(found: role_configuration.CryptographyConfiguration) -> None:
-        clocks.use(found.clocks, found.link)
-        usable = other_hosts.without_hosts(found, clocks.outliers())
-        use_modules(usable)
-        authentication.use(*_authentication_services(usable, number))
-        events.use(found)
-
-    clocks.use(configuration.clocks, configuration.link)
-    events = _EventLookups(served, network, clock, log)
-    events.use(configuration)
-    health = HealthCheck(
-        [region.pool.answers for region in served],
-        authentication.vouches,
-        [(region.standbys or region).reader for region in served],
-        clock,
-        clocks.is_right,
-        [region.standbys for region in served if region.standbys is not None],
-    )
-    replicator = Replicator(
-        {one.region: RegionAccess(one.reader, one.writer, one.pool, one.cache.invalidate) for one in served},
-        log.reporter("replication_failed"),
-    )
-    admission = Admission(clock, quotas, counts)
-    executions = {
-        region.region: region.execution(admission, randomness, replicator.schedule_and_wait) for region in served
-    }
-    meter, request_ids = RequestMeter(), RequestIds(randomness)
-
-    def make_application(wrap: Callable[[Any], Any]) -> Application:
-        wrapped = {region: execution.wrapped(wrap) for region, execution in executions.items()}
-        permitted, report = _permitted_stages(served, events, clocks, clock), log.request_failed
-        return Application(wrap(authentication), admission, wrapped, health, request_ids, report, meter, permitted)
-
-    application = traced(make_application, os.environ, log.reporter("traces_not_sent"))
-    server = Server(application, clock, None if certificate is None else certificate.context, balance=balance)
-
-    async def monitoring_report() -> Report:
-        found = await health.health()
-        samples = [*meter.samples(), *server.samples(), *authentication.samples(), *clocks.samples()]
-        samples.append(metrics.STANDBY_IN_USE.sample(not found.primary))
-        for region in served:
-            samples += [*region.pool.samples(region.region), *region.database.samples()]
-        if certificate is not None:
-            samples.append(metrics.CERTIFICATE_EXPIRES.sample(certificate.expires()))
-        return Report(found.problem, tuple(samples))
-
+    front_end = _FrontEnd(configuration, number, siblings)
     with _listener(configuration, siblings) as listener:
-        lasting = (
-            *(region.pool.run() for region in served),
-            *(region.follow_standbys(log) for region in served),
-            authentication.run(),
-            replicator.run(),
-            clocks.run(health.is_ready, None if certificate is None else certificate.expires),
-            *(
-                BoundKeys(region.reader, region.pool, region.key_stores, log.reporter("key_states_not_reported")).run()
-                for region in served
-                if region.key_stores is not None
-            ),
-            *(
-                domain_directory.follow(region.domain, log.reporter("domain_directory_not_followed"))
-                for region in served
-            ),
-            configured.follow_modules(
-                config, role_configuration.CryptographyConfiguration, use, log.reporter("configuration_not_followed")
-            ),
-            *_of_some(certificate, balance, health, log),
-        )
-        reporting = watched(
-            monitoring_report,
-            clock,
-            configuration.monitoring,
-            configuration.metrics_port,
-            group_may_connect=configuration.group_may_connect,
-            number=number,
-        )
-        run(_serve(server, listener, lasting, reporting, served))
+        run(front_end.serve(listener, config))
     return 0
 
 
-def _of_some(
-    certificate: Certificate | None, balance: Balance | None, health: HealthCheck, log: Log
-) -> Iterator[Coroutine[object, object, None]]:
-    """Return what only front ends with a certificate do, and those that are not alone."""
-    if certificate is not None:
-        yield configured.follow_certificate(
-            certificate, partial(log.info, "certificate_renewed"), log.reporter("certificate_not_followed")
+class _FrontEnd:
+    """The components of one front end process, wired together."""
+
+    def __init__(
+        self, configuration: role_configuration.CryptographyConfiguration, number: int, siblings: _Siblings | None
+    ) -> None:
+        """Validate the configuration, and construct the components of worker ``number``; raises OperatorError."""
+        self._configuration = configuration
+        self._number = number
+        self._certificate = served_certificate(configuration.tls_cert, configuration.tls_key)
+        check_exposure(configuration.host, tls=self._certificate is not None)
+        quotas = request_quotas.rates(configuration.request_quotas, configuration.front_ends)
+        identity = configured.operator_identity(configuration.operator_key)
+        clock, network = system.HostClock(), unix.UnixNetwork()
+        self._clock = clock
+        self._randomness = SystemRandomness()
+        self._log = Log("cryptography", clock)
+        preferred, fallbacks = _authentication_services(configuration, number)
+        self._authentication = authentication_client.AuthenticationClient(
+            network, preferred, identity.operator, identity.key, fallbacks
         )
-    if balance is not None:
-        yield balance.run(health.is_ready)
+        self._regions = self._open_regions(identity, network, siblings)
+        self._balance = None if siblings is None else Balance(siblings.loads, number, clock, system.demanded)
+        self._use_modules = configured.use_in_each_region({region.region: region.pool for region in self._regions})
+        self._clocks = ClockComparison(network, clock, _database_time(self._regions, configuration))
+        self._clocks.use(configuration.clocks, configuration.link)
+        self._events = _EventLookups(self._regions, network, clock, self._log)
+        self._events.use(configuration)
+        self._health = self._build_health_check()
+        self._replicator = self._build_replicator()
+        self._meter = RequestMeter()
+        self._server = self._build_server(Admission(clock, quotas, None if siblings is None else siblings.counts))
+
+    async def serve(self, listener: socket.socket, config: Path) -> None:
+        """Serve requests until a signal arrives, and reload the configuration file ``config`` when it changes."""
+        monitoring = watched(
+            self._build_monitoring_report,
+            self._clock,
+            self._configuration.monitoring,
+            self._configuration.metrics_port,
+            group_may_connect=self._configuration.group_may_connect,
+            number=self._number,
+        )
+        background_tasks = (*self._create_background_tasks(config), *self._create_optional_tasks())
+        await serve_until_stopped(self._server.serve(listener), self._server.stop, background_tasks, monitoring)
+        for region in self._regions:
+            await region.database.close()
+
+    def _open_regions(
+        self, identity: OperatorIdentity, network: Network, siblings: _Siblings | None
+    ) -> list[ServedRegion]:
+        """Verify each region's domain and key repository, and construct its components; raises OperatorError."""
+        regions, max_keys = self._configuration.regions, self._configuration.most_keys
+        domains = configured.pinned_domains(regions)
+        for region in regions:
+            asyncio.run(require_repository(region.repository))
+        # A single front end picks its module at random, since it may be one of many pods.
+        sharing = ALONE if siblings is None else Sharing(self._number - 1, siblings.stamps)
+        return [
+            serve_region(region, domains, identity, network, self._clock, self._randomness, max_keys, sharing)
+            for region in regions
+        ]
+
+    def _build_health_check(self) -> HealthCheck:
+        return HealthCheck(
+            [region.pool.answers for region in self._regions],
+            self._authentication.vouches,
+            [(region.standbys or region).reader for region in self._regions],
+            self._clock,
+            self._clocks.is_right,
+            [region.standbys for region in self._regions if region.standbys is not None],
+        )
+
+    def _build_replicator(self) -> Replicator:
+        access = {
+            region.region: RegionAccess(region.reader, region.writer, region.pool, region.cache.invalidate)
+            for region in self._regions
+        }
+        return Replicator(access, self._log.reporter("replication_failed"))
+
+    def _build_server(self, admission: Admission) -> Server:
+        """Assemble the request pipeline, with tracing if it is enabled, and the HTTP server around it."""
+        executions = {
+            region.region: region.execution(admission, self._randomness, self._replicator.schedule_and_wait)
+            for region in self._regions
+        }
+        request_ids = RequestIds(self._randomness)
+
+        def build_application(wrap: Callable[[Any], Any]) -> Application:
+            return Application(
+                wrap(self._authentication),
+                admission,
+                {region: execution.wrapped(wrap) for region, execution in executions.items()},
+                self._health,
+                request_ids,
+                self._log.request_failed,
+                self._meter,
+                _permitted_stages(self._regions, self._events, self._clocks, self._clock),
+            )
+
+        application = traced(build_application, os.environ, self._log.reporter("traces_not_sent"))
+        tls = None if self._certificate is None else self._certificate.context
+        return Server(application, self._clock, tls, balance=self._balance)
+
+    def _apply_configuration(self, configuration: role_configuration.CryptographyConfiguration) -> None:
+        """Switch to the peers in a reloaded configuration, leaving out hosts whose clocks are wrong."""
+        self._clocks.use(configuration.clocks, configuration.link)
+        usable = other_hosts.without_hosts(configuration, self._clocks.outliers())
+        self._use_modules(usable)
+        self._authentication.use(*_authentication_services(usable, self._number))
+        self._events.use(configuration)
+
+    async def _build_monitoring_report(self) -> Report:
+        health = await self._health.health()
+        samples = [
+            *self._meter.samples(),
+            *self._server.samples(),
+            *self._authentication.samples(),
+            *self._clocks.samples(),
+            metrics.STANDBY_IN_USE.sample(not health.primary),
+        ]
+        for region in self._regions:
+            samples += [*region.pool.samples(region.region), *region.database.samples()]
+        if self._certificate is not None:
+            samples.append(metrics.CERTIFICATE_EXPIRES.sample(self._certificate.expires()))
+        return Report(health.problem, tuple(samples))
+
+    def _create_background_tasks(self, config: Path) -> Iterator[Coroutine[object, object, None]]:
+        """Yield the coroutines that every front end runs for as long as it serves."""
+        log = self._log
+        yield from (region.pool.run() for region in self._regions)
+        yield from (region.follow_standbys(log) for region in self._regions)
+        yield self._authentication.run()
+        yield self._replicator.run()
+        yield self._clocks.run(self._health.is_ready, None if self._certificate is None else self._certificate.expires)
+        for region in self._regions:
+            if region.key_stores is not None:
+                report = log.reporter("key_states_not_reported")
+                yield BoundKeys(region.reader, region.pool, region.key_stores, report).run()
+        for region in self._regions:
+            yield domain_directory.follow(region.domain, log.reporter("domain_directory_not_followed"))
+        yield configured.follow_modules(
+            config,
+            role_configuration.CryptographyConfiguration,
+            self._apply_configuration,
+            log.reporter("configuration_not_followed"),
+        )
+
+    def _create_optional_tasks(self) -> Iterator[Coroutine[object, object, None]]:
+        """Yield the optional background tasks: certificate reload and connection balancing."""
+        if self._certificate is not None:
+            yield configured.follow_certificate(
+                self._certificate,
+                partial(self._log.info, "certificate_renewed"),
+                self._log.reporter("certificate_not_followed"),
+            )
+        if self._balance is not None:
+            yield self._balance.run(self._health.is_ready)
 
 
 def _listener(configuration: role_configuration.CryptographyConfiguration, siblings: _Siblings | None) -> socket.socket:
@@ -211,31 +261,20 @@ def _listener(configuration: role_configuration.CryptographyConfiguration, sibli
 def _authentication_services(
     configuration: role_configuration.CryptographyConfiguration, number: int
 ) -> tuple[str, Sequence[str]]:
-    """Return the address of the authentication service that a front end uses, and those of others that can take over.
+    """Return the address of this front end's preferred authentication service, and those of its fallbacks.
 
-    The front ends of a host share out its services. These may start later, so this is asked again and again.
+    A host's front ends are spread evenly over its authentication services. Those may start later than the front end, so
+    this is re-evaluated at every configuration poll.
     """
     near = unix.all_numbered(configuration.authentication)
     first = (number - 1) % len(near)
     return near[first], (*near[first + 1 :], *near[:first], *configuration.remote_authentication)
 
 
-async def _serve(
-    server: Server,
-    listener: socket.socket,
-    lasting: Iterable[Coroutine[object, object, None]],
-    reporting: AbstractAsyncContextManager[None],
-    served: Iterable[ServedRegion],
-) -> None:
-    await serve_until_stopped(server.serve(listener), server.stop, lasting, reporting)
-    for region in served:
-        await region.database.close()
-
-
 def _database_time(
     served: Sequence[ServedRegion], configuration: role_configuration.CryptographyConfiguration
 ) -> Callable[[], Awaitable[int]] | None:
-    """Return what reads the clock of the first database that has one of its own; None if none has."""
+    """Return a function that reads the clock of the first PostgreSQL database; None if all regions use SQLite."""
     for region, configured_region in zip(served, configuration.regions, strict=True):
         if is_url(configured_region.repository):
             return partial(server_time, region.database)
@@ -243,7 +282,7 @@ def _database_time(
 
 
 class _EventLookups:
-    """What looks up events in each region, at the readers that the configuration names."""
+    """The LookupEvents stage of each region, connected to the event readers in the configuration."""
 
     def __init__(self, served: Sequence[ServedRegion], network: Network, clock: Clock, log: Log) -> None:
         self._readers = {one.region: EventReaders(network) for one in served}
@@ -253,7 +292,7 @@ class _EventLookups:
         }
 
     def use(self, configuration: role_configuration.CryptographyConfiguration) -> None:
-        """Ask the readers that are named now."""
+        """Switch to the event readers in a reloaded configuration."""
         for region in configuration.regions:
             readers = self._readers.get(Region(region.region))
             if readers is not None:
@@ -263,7 +302,7 @@ class _EventLookups:
 def _permitted_stages(
     served: Sequence[ServedRegion], events: _EventLookups, clocks: ClockComparison, clock: Clock
 ) -> dict[tuple[Region, str], PermittedStage]:
-    """Return what completes the operations that modules only permit, by region and name."""
+    """Return the stages that run the operations which modules only authorize, by region and operation name."""
     stages: dict[tuple[Region, str], PermittedStage] = {}
     for one in served:
         progress = SqlDomainProgress(one.database)

@@ -1,4 +1,4 @@
-"""The recipe of the key store service."""
+"""Entry point of the key store service, which connects to HSMs and external key proxies for custom key stores."""
 
 import asyncio
 import socket
@@ -74,7 +74,10 @@ async def _work_in_turn(
     domain: domain_directory.DomainDirectory,
     measured: list[metrics.ReadSamples],
 ) -> None:
-    """Serve key stores, once no other service that shares them does; add what is measured then to ``measured``."""
+    """Wait until no other host's service holds the lease on the shared registry, then serve key stores.
+
+    Adds the metrics of the active service to ``sample_sources``.
+    """
     stopped = asyncio.create_task(until_stopped())
     disk = system.HostDisk(Path(configuration.directory))
     disk.hold()
@@ -101,17 +104,17 @@ async def _work_in_turn(
 def _keys(
     configuration: role_configuration.KeyStoresConfiguration, domain: domain_directory.DomainDirectory
 ) -> sharing.AskForKeys:
-    """Return how this service gets the keys of its register."""
+    """Return a function that fetches the registry's encryption keys from the authentication service."""
     key = operator_identity(configuration.signing_key).key
     client = KeyStoreKeysClient(
         UnixNetwork(), configuration.authentication, key, lambda: domain.state, SystemRandomness()
     )
 
-    async def ask() -> Sequence[Secret]:
-        given = await client.ask() if configuration.authentication else ()
-        return [Secret.from_buffer(bytearray(one.secret)) for one in given]
+    async def fetch() -> Sequence[Secret]:
+        keys = await client.ask() if configuration.authentication else ()
+        return [Secret.from_buffer(bytearray(entry.secret)) for entry in keys]
 
-    return ask
+    return fetch
 
 
 async def _acquire(lease: Lease, file: SealedFile, ask: sharing.AskForKeys) -> None:
@@ -121,7 +124,7 @@ async def _acquire(lease: Lease, file: SealedFile, ask: sharing.AskForKeys) -> N
 
 
 async def _either(stopped: asyncio.Task[None], lost: Coroutine[Any, Any, None]) -> None:
-    """Return when the process is stopped, or another service has taken over."""
+    """Wait until the process is stopped or another host's service has taken over."""
     losing = asyncio.create_task(lost)
     await asyncio.wait((stopped, losing), return_when=asyncio.FIRST_COMPLETED)
     losing.cancel()
@@ -135,21 +138,21 @@ async def _work(
     ending: asyncio.Task[None],
     measured: list[metrics.ReadSamples],
 ) -> None:
-    """Serve key stores until the task ends. ``ask`` returns the keys of the register."""
+    """Serve key stores until the ``shutdown`` task finishes. ``fetch_keys`` returns the registry's keys."""
     clock = system.HostClock()
     backings, anchors = read_backing(Path(configuration.backing), clock)
     administration = Administration(register, backings, anchors, clock)
     key = operator_identity(configuration.signing_key).key
     log = Log("keystores", clock)
 
-    def failed(error: Exception) -> None:
-        if not isinstance(error, Refusal):  # which is the front end's mistake
+    def log_failure(error: Exception) -> None:
+        if not isinstance(error, Refusal):  # a Refusal means that the front end sent a bad request
             log.rarely("error", "key_store_request_failed", kind=type(error).__name__)
 
-    def unfinished(key: str, reason: str) -> None:
+    def log_unfinished_destruction(key: str, reason: str) -> None:
         log.rarely("error", "end_of_key_unfinished", key=key, reason=reason)
 
-    reconciliation = Reconciliation(register, backings, clock, unfinished)
+    reconciliation = Reconciliation(register, backings, clock, log_unfinished_destruction)
     rate = request_quotas.shared_rate(configuration.request_quotas, KEY_STORE)
     handler = RequestHandler(register, administration, reconciliation, backings, lambda: domain.state, clock, key, rate)
     measured.append(handler.samples)
@@ -158,13 +161,13 @@ async def _work(
     async with asyncio.TaskGroup() as tasks:
         following = tasks.create_task(domain_directory.follow(domain, log.reporter("domain_directory_not_followed")))
         destroying = tasks.create_task(reconciliation.run())
-        with suppress(PeerUnavailable, Refusal, RepositoryError, OSError):  # which are reported if they last
+        with suppress(PeerUnavailable, Refusal, RepositoryError, OSError):  # reported below if they persist
             await sharing.use_newest_key(register, ask)
         following_keys = tasks.create_task(
             sharing.follow_keys(register, ask, log.reporter("key_store_keys_not_followed", "warning"))
         )
         administration.begin()
-        listener = await network.listen(configuration.listen, lambda: RequestConnection(handler.answer, failed))
+        listener = await network.listen(configuration.listen, lambda: RequestConnection(handler.answer, log_failure))
         await ending
         await listener.close()
         administration.close()
@@ -174,8 +177,8 @@ async def _work(
 
 
 def read_backing(file: Path, clock: ports.Clock) -> tuple[dict[str, KeyStoreBacking], dict[str, str]]:
-    """Return the backings of key stores by store type, and the trust anchor of each cluster; raises OperatorError."""
-    folder = file.parent  # relative paths in the file start here
+    """Return the key store backends by store type, and each cluster's trust anchor; raises OperatorError."""
+    folder = file.parent  # the base of relative paths in the file
     backing = load(file, Backing)
     backings: dict[str, KeyStoreBacking] = {EXTERNAL: _proxies(backing, folder, clock)}
     if backing.clusters:
@@ -184,7 +187,7 @@ def read_backing(file: Path, clock: ports.Clock) -> tuple[dict[str, KeyStoreBack
 
 
 def _clusters(clusters: Mapping[str, role_configuration.ClusterOfHsms]) -> KeyStoreBacking:
-    """Return the PKCS #11 backing, whose library is an optional dependency."""
+    """Return the PKCS #11 backend, whose library is an optional dependency."""
     try:
         from keystead.services.key_stores.hsm import Cluster, Clusters  # noqa: PLC0415
     except ImportError:
@@ -205,7 +208,7 @@ def _proxies(backing: Backing, folder: Path, clock: ports.Clock) -> Proxies:
         tls = ssl.create_default_context(cadata=authorities)
     except (ssl.SSLError, ValueError):
         raise OperatorError(
-            f"there are no certificates in {backing.proxy_authorities}", f"name a PEM file; {_SEE}"
+            f"there are no certificates in {backing.proxy_authorities}", f"specify a PEM file; {_SEE}"
         ) from None
     tls.minimum_version = ssl.TLSVersion.TLSv1_2
     addresses = {host: tcp_address(address) for host, address in backing.proxies.items()}
@@ -216,4 +219,4 @@ def _text(file: Path) -> str:
     try:
         return text.to_utf8(file.read_bytes()).decode("ascii")
     except (OSError, ValueError):
-        raise OperatorError(f"cannot read the certificates in {file}", f"name a PEM file; {_SEE}") from None
+        raise OperatorError(f"cannot read the certificates in {file}", f"specify a PEM file; {_SEE}") from None

@@ -1,4 +1,4 @@
-"""The recipe of the link process."""
+"""Entry point of the link, the service that connects this host to the other hosts of the domain."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
@@ -75,18 +75,18 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
 
     async with asyncio.TaskGroup() as tasks:
 
-        async def use(found: LinkConfiguration) -> None:
-            _check_offers(found)
-            server.offers = found.offers
-            if found.front_ends and not told:
-                told.append(await network.listen(found.front_ends, readiness.accept))
+        async def apply_configuration(current: LinkConfiguration) -> None:
+            _check_offers(current)
+            server.offers = current.offers
+            if current.front_ends and not told:
+                told.append(await network.listen(current.front_ends, readiness.accept))
             await peers.use(
-                {PeerAddress(one.name, *tcp_address(one.address)): one.services for one in found.peers}, tasks
+                {PeerAddress(peer.name, *tcp_address(peer.address)): peer.services for peer in current.peers}, tasks
             )
 
-        await use(configuration)
+        await apply_configuration(configuration)
         log.info("link_started", host=configuration.host, port=listener.getsockname()[1])
-        lasting = [tasks.create_task(one) for one in (documents.run(), _follow(hosts, use, log))]
+        lasting = list(map(tasks.create_task, (documents.run(), _follow(hosts, apply_configuration, log))))
         group = configuration.group_may_connect
         async with watched(
             monitoring_report, clock, configuration.monitoring, configuration.metrics_port, group_may_connect=group
@@ -96,31 +96,34 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
             task.cancel()
         await peers.use({}, tasks)
         await server.close()
-        for one in told:
-            await one.close()
+        for readiness_listener in told:
+            await readiness_listener.close()
         trust.close()
 
 
 class HostList:
-    """The other hosts of the domain, for all roles of this one."""
+    """Maintains the file that lists the domain's other hosts for all services on this host."""
 
     def __init__(self, config: Path, directory: Path, disk: HostDisk, trust: Trust) -> None:
-        """``disk`` writes the domain's ``directory``, and ``config`` is the configuration of this link."""
+        """Load the current list from the domain ``directory``, which ``disk`` writes to.
+
+        ``config`` is this link's configuration file.
+        """
         self._config, self._disk, self._trust = config, disk, trust
         self._listed = other_hosts.listed(directory)
         self.known = KnownHosts({})
-        with suppress(ValueError):  # somebody else has written the file
+        with suppress(ValueError):  # the file was written by something else, and is invalid
             self.known = KnownHosts(_addresses(self._listed or []))
 
     def look(self) -> LinkConfiguration:
-        """List the hosts for all roles, if they have changed, and return the configuration with them."""
+        """Update the host list file if the hosts have changed, and return the configuration including those hosts."""
         configuration = load(self._config, LinkConfiguration)
         if configuration.hosts and Path(configuration.hosts).exists():
             self._list(configuration, load(Path(configuration.hosts), other_hosts.OtherHosts))
         return other_hosts.load_role(self._config, LinkConfiguration)
 
     def _list(self, configuration: LinkConfiguration, named: other_hosts.OtherHosts) -> None:
-        modules = tuple(sorted(one for one in configuration.offers if one.startswith("module-")))
+        modules = tuple(sorted(service for service in configuration.offers if service.startswith("module-")))
         self.known.own = links.HostAddress(configuration.address, modules) if configuration.address else None
         self.known.name(_addresses(named.hosts))
         hosts = [
@@ -137,7 +140,7 @@ def _addresses(hosts: Iterable[other_hosts.OtherHost]) -> dict[str, links.HostAd
 
 
 async def _follow(hosts: HostList, use: Callable[[LinkConfiguration], Awaitable[None]], log: Log) -> None:
-    """Use the current configuration again and again, until cancelled."""
+    """Reload and apply the configuration at every poll interval, until cancelled."""
     while True:
         await asyncio.sleep(LOOK)
         try:
@@ -148,23 +151,25 @@ async def _follow(hosts: HostList, use: Callable[[LinkConfiguration], Awaitable[
 
 
 def _check_offers(configuration: LinkConfiguration) -> None:
-    """Raise ForbiddenError if a keeper of root secrets would be reachable from other hosts."""
+    """Raise ForbiddenError if the link would expose an escrow socket for root secrets to other hosts."""
     for service, address in configuration.offers.items():
         path = socket_path(address)
         if _KEEPER in {path.name, path.suffix.removeprefix(".")}:
             raise ForbiddenError(
-                f"{service} is a socket at which a module keeps root secrets: these never leave their host",
+                f"{service} is a socket at which a module stores root secrets, which must never leave their host",
                 "remove it from offers",
             )
 
 
 def _bound(configuration: LinkConfiguration, host: str, service: str) -> BoundSocket:
-    """Return the local socket for a service of another host, in a folder that those who may connect can enter."""
+    """Return the local socket for another host's service, in a directory that its clients can enter."""
     address = configuration.sockets.replace("HOST", host).replace("ROLE", service)
     folder = socket_path(address).parent
     try:
         folder.mkdir(parents=True, exist_ok=True)
         folder.chmod(0o710 if configuration.group_may_connect else 0o700)
     except OSError as error:
-        raise OperatorError(f"cannot use the folder {folder}: {error.strerror}", "check sockets") from None
+        raise OperatorError(
+            f"cannot use the directory {folder}: {error.strerror}", "check sockets in the configuration"
+        ) from None
     return BoundSocket(address, group_may_connect=configuration.group_may_connect)

@@ -1,4 +1,4 @@
-"""The recipe of the metrics exporter, which serves what all processes of a host report to Prometheus."""
+"""Entry point of the metrics exporter, which serves the metrics of all of a host's services to Prometheus."""
 
 from pathlib import Path
 
@@ -20,8 +20,8 @@ def serve(config: Path) -> int:
 
 
 async def _serve(config: Path, configuration: MetricsConfiguration) -> None:
-    async def read() -> prometheus.Reports:
-        roles = load(config, MetricsConfiguration).processes  # modules come and go
+    async def read_reports() -> prometheus.Reports:
+        roles = load(config, MetricsConfiguration).processes  # reloaded, because modules are added and removed
         processes = {
             unix.numbered(name, number): address
             for name, first in roles.items()
@@ -29,13 +29,13 @@ async def _serve(config: Path, configuration: MetricsConfiguration) -> None:
         }
         return await monitoring.read_reports(unix.UnixNetwork(), processes)
 
-    async def own_report() -> Report:
+    async def monitoring_report() -> Report:
         return Report("", ())
 
-    stop = prometheus.serve(configuration.port, read, configuration.host)
+    stop = prometheus.serve(configuration.port, read_reports, configuration.host)
     try:
         async with watched(
-            own_report, HostClock(), configuration.monitoring, group_may_connect=configuration.group_may_connect
+            monitoring_report, HostClock(), configuration.monitoring, group_may_connect=configuration.group_may_connect
         ):
             await until_stopped()
     finally:

@@ -1,4 +1,4 @@
-"""What serves the keys of one region to clients, for the front end and the storage service."""
+"""Builds the components that execute key requests for one region. The front end and the storage service use them."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
@@ -28,19 +28,19 @@ if TYPE_CHECKING:
 
 
 class Sharing(msgspec.Struct, frozen=True):
-    """How several processes of a host that serve the same region share its modules and their caches."""
+    """How the processes of a host that serve the same region divide up its modules and synchronize their caches."""
 
     own_module: int | None = None
-    """As in ``ModulePool``."""
+    """Index of the module that this process prefers; see ``ModulePool``."""
     stamps: SharedStamps | None = None
-    """As in ``RecordsCache``; None if no other process of the host serves the region."""
+    """Cache invalidation stamps for ``RecordsCache``; None if no other process on the host serves the region."""
 
 
 ALONE: Final = Sharing()
 
 
 class ServedRegion(msgspec.Struct, frozen=True):
-    """The parts that serve one region."""
+    """The components that serve one region."""
 
     region: Region
     domain: domain_directory.DomainDirectory
@@ -51,15 +51,15 @@ class ServedRegion(msgspec.Struct, frozen=True):
     writer: key_writer.SqlKeyWriter
     cache: RecordsCache
     key_stores: key_store_client.KeyStoreClient | None
-    """None without a key store service."""
+    """None if there is no key store service."""
     standbys: "PostgresqlStandbys | None"
-    """None if the database has none that may be read."""
+    """None if the database has no standby servers that may be read."""
 
     async def follow_standbys(self, log: Log) -> None:
-        """Follow the servers of the database until cancelled, if there are several."""
+        """Monitor the database's standby servers, if it has any, until cancelled."""
 
-        def report(are_read: bool) -> None:  # noqa: FBT001 - a callback
-            if are_read:
+        def report(is_in_use: bool) -> None:  # noqa: FBT001 - a callback
+            if is_in_use:
                 log.warning("standby_in_use", region=self.region)
             else:
                 log.info("standby_out_of_use", region=self.region)
@@ -73,9 +73,10 @@ class ServedRegion(msgspec.Struct, frozen=True):
         replicate: Callable[[Change], Awaitable[None]] | None = None,
         writer: KeyWriter | None = None,
     ) -> Execution:
-        """Return what executes requests.
+        """Return the pipeline stage that executes requests.
 
-        ``replicate`` brings changes of multi-Region keys to other regions, ``writer`` writes in place of this process.
+        ``replicate`` sends changes of multi-Region keys to other regions. ``writer`` replaces this process's own
+        database writer.
         """
         records = RecordLocator(self.reader, self.cache)
         return Execution(
@@ -99,7 +100,10 @@ def serve_region(
     most_keys: int = MOST_KEYS,
     among: Sharing = ALONE,
 ) -> ServedRegion:
-    """Return the parts that serve a region; the caller runs pool, standbys and bound keys, and closes the database."""
+    """Construct the components that serve a region.
+
+    The caller must run the pool, the standby monitor and the bound keys, and close the database.
+    """
     region = Region(configuration.region)
     pool = module_pool.ModulePool(
         network,
@@ -113,7 +117,7 @@ def serve_region(
     )
     opened = open_database(configuration.repository)
     database = measured.MeasuredDatabase(opened, region)
-    longest = configuration.standby_seconds - MAX_AGE  # what is read last stays in the cache
+    longest = configuration.standby_seconds - MAX_AGE  # the last record read stays cached for that much longer
     standbys = open_standbys(configuration.repository, opened, database, clock, longest)
     reader = key_reader.SqlKeyReader(database)
     key_stores = key_store_client.KeyStoreClient(network, configuration.key_stores, configuration.remote_key_stores)
@@ -140,6 +144,6 @@ async def require_repository(repository: str) -> None:
     except RepositoryUnavailable as error:
         raise OperatorError(
             f"cannot read the key repository {display_name(repository)}: {error}",
-            "check that the database can be reached from here, and that the coordinator runs, which creates the tables",
+            "check that the database is reachable from here, and that the coordinator runs: it creates the tables",
             may_pass=True,  # the coordinator creates it when it starts
         ) from None

@@ -1,4 +1,4 @@
-"""Runs the recipe of one role in this process, with the event loop, log and resource limits that all roles share."""
+"""Runs one service in this process, with the event loop, log, failpoints and limits that all services share."""
 
 import asyncio
 import ctypes
@@ -27,29 +27,29 @@ from keystead.host.terminal import print_message, report_refusal, unusable_file
 
 T = TypeVar("T")
 _YOUNG: Final = 20_000
-"""New objects that trigger a collection of the youngest generation; Python's default is 700."""
+"""Number of new objects that trigger a collection of the youngest generation; Python's default is 700."""
 _MIDDLE: Final = 20
 _OLD: Final = 50
 PERMISSION: Final = "KEYSTEAD_UNSAFE_FAILPOINTS"
 CHOICE: Final = "KEYSTEAD_FAILPOINT"
 REACHED: Final = "keystead: at the failpoint "
-"""Printed to standard error before the process stops or dies; the name of the failpoint follows."""
+"""Printed to standard error, followed by the failpoint's name, before the process is stopped or killed."""
 _SIGNALS: Final = {"kill": signal.SIGKILL, "stop": signal.SIGSTOP}
 TURN: Final = 4_000_000
-"""Nanoseconds of a scheduler slice: longer than a frame or a batch takes, and too short for anyone to notice."""
+"""Longer than a frame or a batch takes to process, but too short to cause noticeable latency."""
 _SCHED_SETATTR: Final = MappingProxyType({"x86_64": 314, "aarch64": 274})
-"""System call number by machine."""
+"""The system call's number, by CPU architecture."""
 _ATTRIBUTES: Final = Struct("=IIQiIQQQ")
-"""Size, policy, flags, niceness, priority; slice, deadline, period."""
+"""Linux's ``struct sched_attr``: size, policy, flags, niceness, priority, slice, deadline and period."""
 MOST_DESCRIPTORS: Final = 16_384
-"""File descriptors of one role: twice the connections that a front end serves, since it also refuses some."""
+"""Twice the connections that a front end serves, because rejecting a connection also takes a descriptor."""
 
 
 class Log:
-    """The log of a role: a JSON object on each line of standard error."""
+    """A service's structured log: one JSON object per line on standard error."""
 
     def __init__(self, role: str, clock: ports.Clock) -> None:
-        """Take the role's name, and the clock for timestamps."""
+        """Create the log of the named service, with timestamps from ``clock``."""
         self._role = role
         self._clock = clock
         self._repeats = log_throttle.LogThrottle()
@@ -67,30 +67,30 @@ class Log:
         self._write("error", event, fields)
 
     def rarely(self, level: Literal["warning", "error"], event: str, /, **fields: object) -> None:
-        """Log an event that may repeat at every attempt: once, then rarely, with the number of events left out."""
+        """Log an event that may repeat at every retry: the first time, then rarely, with the number suppressed."""
         suppressed_before = self._repeats.suppressed_before((event, repr(fields)), self._clock.monotonic())
         if suppressed_before is not None:
             self._write(level, event, fields | ({"left_out": suppressed_before} if suppressed_before else {}))
 
     def request_failed(self, request: str, kind: str) -> None:
-        """Log the id of a request that failed by a mistake of ours, and the name of the exception."""
+        """Log the ID of a request that failed with an internal error, and the exception's class name."""
         self.error("request_failed", request=request, kind=kind)
 
     def reporter(self, event: str, level: Literal["warning", "error"] = "error") -> Callable[[str], None]:
-        """Return a function that logs this event with a reason, as ``rarely`` does."""
+        """Return a callback that logs this event with a reason, throttled like ``log_throttled``."""
         return lambda reason: self.rarely(level, event, reason=reason)
 
     def _write(self, level: str, event: str, fields: dict[str, object]) -> None:
         line = {"time": self._clock.now(), "level": level, "role": self._role, "event": event, **fields}
         content = printable_json(msgspec.json.encode(line, enc_hook=repr)) + b"\n"
-        with suppress(OSError):  # a full disk does not stop the role
+        with suppress(OSError):  # a full disk must not stop the service
             os.write(sys.stderr.fileno(), content)  # noqa: TID251  # the log
 
 
 def run(main: Coroutine[object, object, T]) -> T:
     """Run a process's main coroutine on uvloop, and return its result.
 
-    Raises the OperatorError that ends it, also if that ended a group.
+    If an OperatorError ends it, that error is raised, unwrapped from any exception group.
     """
     _tune_garbage_collector()
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
@@ -104,7 +104,7 @@ def run(main: Coroutine[object, object, T]) -> T:
 
 
 async def until_stopped() -> None:
-    """Return at the first SIGTERM or SIGINT."""
+    """Wait for the first SIGTERM or SIGINT."""
     stopped = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -118,9 +118,9 @@ async def serve_until_stopped(
     lasting: Iterable[Coroutine[object, object, None]],
     reporting: AbstractAsyncContextManager[None],
 ) -> None:
-    """Serve until the first signal, and return once the requests in flight are finished, which ``stop`` begins.
+    """Run ``serving`` until a stop signal arrives, then call ``stop`` and wait for the requests in flight.
 
-    What is ``lasting`` runs as long as that.
+    The ``background_tasks`` and the ``monitoring`` context stay active until then.
     """
     async with reporting, asyncio.TaskGroup() as tasks:
         running = [tasks.create_task(one) for one in lasting]
@@ -136,7 +136,7 @@ def _tune_garbage_collector() -> None:
     """Exclude loaded modules from garbage collection, and collect less often.
 
     Requests create many short-lived objects and almost no cycles. With Python's defaults the collector would scan all
-    loaded modules again and again.
+    loaded modules repeatedly.
     """
     gc.collect()
     gc.freeze()
@@ -145,7 +145,7 @@ def _tune_garbage_collector() -> None:
 
 
 def arm_from(environment: Mapping[str, str]) -> None:
-    """Arm the failpoints that the environment names and permits; raises OperatorError for an unknown one."""
+    """Arm the failpoints named in the environment, if it enables them; raises OperatorError for an unknown one."""
     chosen = environment.get(CHOICE)
     if environment.get(PERMISSION) != "1" or chosen is None:
         return
@@ -153,9 +153,7 @@ def arm_from(environment: Mapping[str, str]) -> None:
     what, _, nth = rest.partition(":")
     places = frozenset(names.split(","))
     if not places <= failpoints.FAILPOINTS.keys() or what not in _SIGNALS or not (nth or "1").lstrip("0").isdecimal():
-        raise OperatorError(
-            f"{CHOICE}={chosen} does not name a failpoint", f"unset {PERMISSION}: it is for tests alone"
-        )
+        raise OperatorError(f"{CHOICE}={chosen} does not name a failpoint", f"unset {PERMISSION}: it is only for tests")
     failpoints.arm(_at({failpoints.FAILPOINTS[name] for name in places}, _SIGNALS[what], int(nth or "1")))
 
 
@@ -164,7 +162,7 @@ def _at(
 ) -> Callable[[failpoints.Failpoint], None]:
     left = nth
 
-    def reached(point: failpoints.Failpoint) -> None:
+    def handle(point: failpoints.Failpoint) -> None:
         nonlocal left
         if point in chosen:
             left -= 1
@@ -172,13 +170,13 @@ def _at(
                 os.write(2, f"{REACHED}{point}\n".encode())
                 signal.raise_signal(number)
 
-    return reached
+    return handle
 
 
 def request_long_slices() -> bool:
-    """Request long scheduler slices for this thread and those that it starts; return whether the kernel accepted.
+    """Request long scheduler slices for this thread and its future threads; return whether the kernel agreed.
 
-    Kernels that ignore or forbid the call only cost speed.
+    If the kernel ignores or forbids the call, only performance suffers.
     """
     number = _SCHED_SETATTR.get(platform.machine())
     if number is None or os.sched_getscheduler(0) != os.SCHED_OTHER:
@@ -190,9 +188,9 @@ def request_long_slices() -> bool:
 
 
 def serve_role(role: str, config: Path, supervisor: int | None = None) -> int:
-    """Run a role until a signal stops it, and return the exit status.
+    """Run a service until a signal stops it, and return the exit status.
 
-    A problem goes to standard error in one line and, if there is a supervisor, to its file descriptor.
+    An error is printed to standard error as one line, and also sent to the ``supervisor`` file descriptor, if given.
     """
     try:
         arm_from(os.environ)
@@ -210,7 +208,7 @@ def serve_role(role: str, config: Path, supervisor: int | None = None) -> int:
 
 
 def allow_descriptors() -> None:
-    """Raise the limit on file descriptors as far as the host allows, up to a maximum."""
+    """Raise the soft limit on file descriptors to MAX_FILE_DESCRIPTORS, or to the hard limit if that is lower."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     enough = MOST_DESCRIPTORS if most == resource.RLIM_INFINITY else min(most, MOST_DESCRIPTORS)
     with suppress(OSError, ValueError):  # some container runtimes forbid it

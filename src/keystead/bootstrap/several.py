@@ -1,8 +1,8 @@
-"""Runs several processes of one role, which then uses more than one core.
+"""Prefork workers: runs several processes of one service, so that it can use more than one CPU core.
 
-They are forks of a parent that has loaded the program. So they share the memory of what it loaded, and one that ends is
-replaced within milliseconds. The parent has no secrets and serves nobody, so that hardly anything can end it; if it
-dies, the kernel ends the others.
+The workers are forked from a parent that has already imported the program. They share that memory, and a worker that
+exits is replaced within milliseconds. The parent holds no secrets and serves no requests, so it is unlikely to crash;
+if it does, the kernel kills the workers.
 """
 
 import gc
@@ -17,19 +17,18 @@ from keystead.host.system import HostClock
 from keystead.transport import unix
 
 GRACE: Final = 12.0
-"""Seconds from SIGTERM to SIGKILL: a front end finishes the requests in flight."""
+"""Time between SIGTERM and SIGKILL, in which a front end finishes its requests in flight."""
 REFUSED: Final = 1
-"""Exit status of a process that cannot start."""
 _STOPPING: Final = frozenset({signal.SIGTERM, signal.SIGINT})
 _AWAITED: Final = _STOPPING | {signal.SIGCHLD}
 _LONG: Final = 3600.0
 
 
 def processes(count: int, role: str, *addresses: str | None) -> int:
-    """Return in each of ``count`` processes of a role, with its number: 1, 2 and so on.
+    """Start ``count`` workers of a service. Returns once in each worker, with its number: 1, 2 and so on.
 
-    They listen at ``addresses``, each with its number there (``transport.unix.numbered``). A single one is the calling
-    process.
+    Each worker listens at its numbered variant of ``addresses`` (see ``transport.unix``); leftover sockets with higher
+    numbers are removed. If ``count`` is 1, the calling process is the worker.
     """
     for address in filter(None, addresses):
         unix.remove_beyond(address, count)
@@ -37,10 +36,10 @@ def processes(count: int, role: str, *addresses: str | None) -> int:
 
 
 def fork_processes(count: int, log: Log) -> int:
-    """Return in each of so many new processes, with its number.
+    """Fork ``count`` workers. Returns once in each worker, with its number.
 
-    The calling process stays in this function as their parent. It raises SystemExit once a signal has stopped them, or
-    if one cannot even start for the first time.
+    The calling process stays in this function as their parent. It raises SystemExit after a signal has stopped the
+    workers, or if a worker fails on its very first start.
     """
     gc.collect()
     gc.freeze()  # a collection would write to the memory that all of them share
@@ -49,7 +48,7 @@ def fork_processes(count: int, log: Log) -> int:
 
 
 class _Parent:
-    """Keeps a process running for each number."""
+    """The parent process, which keeps one worker running for each worker number."""
 
     def __init__(self, count: int, log: Log) -> None:
         from keystead.bootstrap.supervisor.children import Restarts  # noqa: PLC0415 - a single process starts sooner
@@ -57,14 +56,14 @@ class _Parent:
         self._log = log
         self._restarts = {number: Restarts() for number in range(1, count + 1)}
         self._due = dict.fromkeys(self._restarts, 0.0)
-        """When to start the process of a number that has none."""
+        """When to start each worker that is not running, by worker number."""
         self._running: dict[int, tuple[int, float]] = {}
-        """Place and start of each process, by its id."""
+        """Worker number and start time of each running worker, by process ID."""
         self._untried = set(self._restarts)
-        """Places whose first process has not ended yet."""
+        """The worker numbers whose first process has not exited yet."""
 
     def run(self) -> int:
-        """Return the number in a new process; in the parent, raise SystemExit at the end."""
+        """Return the worker number in each forked worker. The parent never returns, and ends with SystemExit."""
         while True:
             for number in [number for number, due in self._due.items() if due <= time.monotonic()]:
                 del self._due[number]
@@ -79,7 +78,7 @@ class _Parent:
                 self._replace(number, ran, status)
 
     def _is_child(self, number: int) -> bool:
-        """Start a process, and return whether this is the new one."""
+        """Fork a worker; return True in the worker and False in the parent."""
         from keystead.bootstrap.supervisor.children import bound_to_parent  # noqa: PLC0415 - as above
 
         parent = os.getpid()
@@ -92,7 +91,7 @@ class _Parent:
         return True
 
     def _ended(self) -> list[tuple[int, float, int]]:
-        """Return the number, running time and exit status of each process that has ended."""
+        """Return the number, uptime and exit status of each worker that has exited."""
         found = []
         while self._running:
             process, status = os.waitpid(-1, os.WNOHANG)
@@ -103,7 +102,7 @@ class _Parent:
         return found
 
     def _replace(self, number: int, ran: float, status: int) -> None:
-        """Start another process soon. If it could not even start for the first time, whoever started all is told."""
+        """Schedule a worker's restart. If its first start failed, stop all workers and exit with that status."""
         from keystead.bootstrap.supervisor.children import STEADY  # noqa: PLC0415 - as above
 
         is_first = number in self._untried
@@ -115,7 +114,7 @@ class _Parent:
         self._due[number] = time.monotonic() + self._restarts[number].wait_after(ran)
 
     def _stop(self) -> None:
-        """Stop all processes at once, and return when they have ended."""
+        """Signal all workers at once, and wait until they have exited."""
         for process in self._running:
             os.kill(process, signal.SIGTERM)
         limit = time.monotonic() + GRACE

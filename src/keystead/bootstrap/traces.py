@@ -1,4 +1,4 @@
-"""Sets up the traces of a front end, if the environment variables of OpenTelemetry ask for them."""
+"""Sets up OpenTelemetry tracing for a front end, if the standard environment variables enable it."""
 
 import logging
 from collections.abc import Callable, Mapping
@@ -12,9 +12,9 @@ from keystead.transport.http.messages import HttpApplication
 def traced(
     make: Callable[[Callable[[Any], Any]], Application], environment: Mapping[str, str], report: Callable[[str], None]
 ) -> HttpApplication:
-    """Return the application, which sends traces if that is wanted and OpenTelemetry is installed.
+    """Build the application, with tracing if it is enabled and OpenTelemetry is installed.
 
-    ``report`` is called if traces cannot be sent. Requests are served in any case.
+    ``report`` is called if traces cannot be sent. Requests are served either way.
     """
     if not traces.are_wanted(environment):
         return make(lambda part: part)
@@ -38,12 +38,12 @@ def traced(
 
 
 class _Reporter(logging.Handler):
-    """Passes on what OpenTelemetry logs, without values, which may be secret, such as a URL."""
+    """Forwards OpenTelemetry's log messages without their arguments, which may contain secrets such as a URL."""
 
     def __init__(self, report: Callable[[str], None]) -> None:
         super().__init__(logging.WARNING)
         self._report = report
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Report the text of a message."""
+        """Report the message's format string."""
         self._report(str(record.msg))

@@ -1,4 +1,4 @@
-"""Lets others watch a role: at its monitoring socket, and over HTTP for Prometheus."""
+"""Exposes a service's health and metrics on its monitoring socket, and over HTTP for Prometheus."""
 
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -27,10 +27,10 @@ async def watched(
     group_may_connect: bool = False,
     number: int = 1,
 ) -> AsyncIterator[None]:
-    """Report health and metrics within the block, at a Unix socket and at a port of the loopback address, if given.
+    """Serve health and metrics while the context is active, on a Unix socket and a loopback port, if given.
 
-    ``read`` returns what is particular to the role. The first of several processes serves the port for all of them;
-    ``number`` is that of this one. Raises OperatorError if socket or port cannot be used.
+    ``read`` returns the service-specific report. ``number`` is this process's worker number; worker 1 serves the port
+    for all workers. Raises OperatorError if the socket or port cannot be used.
     """
     started = clock.now() / 1000
 
@@ -55,7 +55,7 @@ async def watched(
 
 
 def _serve_http(port: int, report: ReadReport, monitoring: str | None) -> Callable[[], None]:
-    from keystead.transport import prometheus  # noqa: PLC0415 - a role without a port starts sooner
+    from keystead.transport import prometheus  # noqa: PLC0415 - a service without a port starts sooner
 
     async def reports() -> prometheus.Reports:
         addresses = [] if monitoring is None else all_numbered(monitoring)
@@ -69,7 +69,7 @@ def _serve_http(port: int, report: ReadReport, monitoring: str | None) -> Callab
 
 
 def _process_samples(started: float) -> Iterator[Sample]:
-    """Return what every process reports of itself, under the names that Prometheus gives these metrics."""
+    """Yield the metrics that every process reports about itself, under their standard Prometheus names."""
     yield metrics.STARTED.sample(started)
     yield metrics.CPU.sample(time.process_time())
     with suppress(OSError):  # no proc file system

@@ -160,7 +160,7 @@ def test_a_header_fills_no_memory(tmp_path: Path, size: int) -> None:
 def test_a_backup_is_not_compared_with_another_domain(tmp_path: Path) -> None:
     """A directory whose documents prove nothing of the backup's domain is refused."""
     manifest = made(tmp_path)
-    with pytest.raises(OperatorError, match="do not prove the domain"):
+    with pytest.raises(OperatorError, match="failed verification"):
         find_losses(manifest, tmp_path / "source")
 
 
@@ -507,6 +507,6 @@ def test_lost_keys_are_named(data: Path, tmp_path: Path, capsys: pytest.CaptureF
 def test_no_folder_is_made_in_a_directory_that_was_mistyped(data: Path, tmp_path: Path) -> None:
     """A dry run does nothing, whatever it is given."""
     take(data, tmp_path / "keystead.backup", root_slots=False)
-    with pytest.raises(OperatorError, match="do not prove the domain"):
+    with pytest.raises(OperatorError, match="failed verification"):
         preview_restore(tmp_path / "keystead.backup", tmp_path / "restored", tmp_path / "mistyped")
     assert not (tmp_path / "mistyped").exists()

@@ -49,7 +49,7 @@ def test_with_the_genesis_of_another_domain(tmp_path: Path, domain: str) -> None
     """The configured id decides."""
     config = configured(tmp_path, domain)
     (tmp_path / "domain" / "genesis").write_bytes(PARTIES.genesis)
-    with pytest.raises(OperatorError, match="does not prove"):
+    with pytest.raises(OperatorError, match="cannot verify domain"):
         serve(config)
 
 

@@ -144,7 +144,7 @@ def disable_continuous_backup(data: Path, *, as_json: bool) -> int:
 
 def _require_installation(data: Path) -> None:
     if not (data / roles.COORDINATOR).is_dir() or DataDirectory(data).installation() is None:
-        raise NotFoundError(f"no domain was founded in {data}", "specify the data directory with --data")
+        raise NotFoundError(f"there is no Keystead installation in {data}", "specify the data directory with --data")
 
 
 def _generate_stream_key() -> bytes:

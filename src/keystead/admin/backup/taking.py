@@ -61,7 +61,7 @@ def take(data: Path, target: Path, *, root_slots: bool) -> tuple[Manifest, Domai
     """
     installation = DataDirectory(data).installation() if data.is_dir() else None
     if installation is None:
-        raise NotFoundError(f"no domain was founded in {data}", "specify the data directory with --data")
+        raise NotFoundError(f"there is no Keystead installation in {data}", "specify the data directory with --data")
     if root_slots:
         _require_modules(data)
     room = _room(target.parent)
@@ -145,7 +145,7 @@ def prove_domain(directory: Path, domain: str) -> DomainState:
         ).state
     except (Refusal, ValueError) as error:
         raise ForbiddenError(
-            f"the documents in {directory / DOMAIN} do not prove the domain: {error}", "use an older backup"
+            f"the domain documents in {directory / DOMAIN} failed verification: {error}", "use an older backup"
         ) from None
 
 

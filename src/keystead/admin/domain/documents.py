@@ -47,7 +47,7 @@ def _pinned(data: Path) -> DomainId:
     installation = DataDirectory(data).installation() if data.is_dir() else None
     if installation is None:
         raise NotFoundError(
-            f"no domain was founded in {data}",
+            f"there is no Keystead installation in {data}",
             "specify the data directory with --data, or copied documents with --domain-directory and --domain",
         )
     return _parsed(installation.domain)
@@ -66,13 +66,13 @@ def _parsed(digits: str) -> DomainId:
 def _verified(directory: Path, pin: DomainId) -> DomainDirectory:
     if not (directory / GENESIS).is_file():
         raise NotFoundError(
-            f"there is no genesis in {directory}", "copy the domain directory of the installation there"
+            f"there is no genesis document in {directory}", "copy the domain directory of the installation there"
         )
     disk = HostDisk(directory, public=True)
     try:
         return DomainDirectory(disk, pin)
     except Refusal as refusal:
         raise ForbiddenError(
-            f"the documents in {directory} do not prove the domain: {refusal}",
+            f"the domain documents in {directory} failed verification: {refusal}",
             "copy them again from a trusted installation, and compare the domain's id",
         ) from None

@@ -1,4 +1,5 @@
-"""``keystead console``: a page for a browser on this computer, whose requests are signed with the user's AWS profile.
+"""``keystead console``: a local web page whose requests are signed with the user's AWS profile.
 
-It trusts no other page, no other user of the computer, and nothing that the service answers (``spec/console.md``).
+The console does not trust other web pages, other users of the computer, or the service's responses
+(``spec/console.md``).
 """

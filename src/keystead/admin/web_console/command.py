@@ -1,4 +1,4 @@
-"""``keystead console``: checks the profile, prints links, and serves until it is interrupted."""
+"""``keystead console``: checks the AWS profile, prints single-use login links, and serves until interrupted."""
 
 import signal
 from contextlib import suppress
@@ -28,7 +28,7 @@ def serve_console(profile_name: str | None, port: int, *, as_json: bool) -> int:
     except OSError as error:
         raise OperatorError(f"cannot listen on port {port}: {error.strerror}", "choose another --port") from None
 
-    def tell(secret: str) -> None:
+    def print_link(secret: str) -> None:
         link = f"{server.origin}/#link={secret}"
         try_show(msgspec.json.encode({"link": link}).decode() if as_json else link)
 
@@ -36,8 +36,8 @@ def serve_console(profile_name: str | None, port: int, *, as_json: bool) -> int:
         signal.signal(signal.SIGTERM, signal.default_int_handler)
         print_message(
             f"the console acts as {caller.arn} at {caller.endpoint}, until Ctrl-C",
-            "open the last link in a browser on this computer; each works once, and then the next appears",
+            "open the last link in a browser on this computer; each link works once, and then a new one appears",
         )
-        server.sessions = Sessions(SystemRandomness(), HostClock(), tell)
+        server.sessions = Sessions(SystemRandomness(), HostClock(), print_link)
         server.serve_forever()
     return Exit.DONE

@@ -1,4 +1,4 @@
-"""Sends requests to the service, signed with the credentials that the user's AWS clients would use."""
+"""Sends requests to Keystead, signed with the same credentials that the user's AWS clients would use."""
 
 from http import HTTPStatus
 from typing import Any, Final
@@ -19,13 +19,12 @@ from keystead.core.protocols.aws_query import decoding
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, ServiceError, UnreachableError
 
 _PATIENCE: Final = 30
-"""Seconds that the service has for its answer."""
 _WHO: Final = f"Action=GetCallerIdentity&Version={decoding.VERSIONS[decoding.STS]}".encode()
-_SET_UP: Final = 'name a --profile that has it, or on the host of the service run: eval "$(keystead env)"'
+_SET_UP: Final = 'choose a configured --profile, or on the Keystead host run: eval "$(keystead env)"'
 
 
 class Caller(msgspec.Struct, frozen=True, rename="pascal"):
-    """Who signs the requests, and where they go."""
+    """The principal that signs the requests, and the region and endpoint to which they go."""
 
     arn: str
     account: str
@@ -34,13 +33,13 @@ class Caller(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class Profile:
-    """An AWS profile, or the variables that stand for one. Shared by the server's threads."""
+    """A client that uses an AWS profile or the equivalent environment variables. Shared by the server's threads."""
 
     def __init__(self, name: str | None) -> None:
         """Read the profile; raises OperatorError."""
         session = Session(profile=name)
         try:
-            # Credentials of a cloud's machine are not for this service, and nobody shall be asked for them.
+            # Cloud instance credentials are not meant for Keystead, so never query the instance metadata service.
             session.get_component("credential_provider").remove("iam-role")
             self._settings = _settings(session)
             self._credentials = session.get_credentials()
@@ -56,12 +55,12 @@ class Profile:
         )
 
     def call(self, operation: str, body: bytes) -> Answer:
-        """Return the service's answer to one request; raises OperatorError."""
+        """Send one KMS request and return the response; raises OperatorError."""
         target = operation if operation.startswith(EXTENSION) else f"{KMS}{operation}"
         return self._send("kms", {"Content-Type": "application/x-amz-json-1.1", "X-Amz-Target": target}, body)
 
     def caller(self) -> Caller:
-        """Return whom the service takes the credentials for; raises OperatorError."""
+        """Return the principal that Keystead identifies from the credentials; raises OperatorError."""
         status, body = self._send("sts", {"Content-Type": decoding.CONTENT_TYPE}, _WHO)
         try:
             texts = {name_of(element): element.text or "" for element in parse_document(body).iter()}
@@ -70,8 +69,10 @@ class Profile:
         if status == HTTPStatus.OK and {"Arn", "Account"} <= texts.keys():
             return Caller(texts["Arn"], texts["Account"], self._settings.region_name, self._endpoint)
         if "Code" not in texts:
-            raise OperatorError(f"{self._endpoint} does not answer like Keystead", "check the profile's endpoint_url")
-        message = f"the service refuses: {texts['Code']}: {texts.get('Message', '')}"
+            raise OperatorError(
+                f"{self._endpoint} does not look like a Keystead endpoint", "check the profile's endpoint_url"
+            )
+        message = f"the service rejected the request: {texts['Code']}: {texts.get('Message', '')}"
         raise ForbiddenError(message, "check the credentials and the region of the profile")
 
     def _send(self, service: str, headers: dict[str, str], body: bytes) -> Answer:
@@ -81,10 +82,10 @@ class Profile:
         try:
             response = self._http.send(request.prepare())
         except exceptions.SSLError as error:
-            raise UnreachableError(str(error), "name the service's certificate authority in ca_bundle") from None
+            raise UnreachableError(str(error), "set ca_bundle to the service's certificate authority") from None
         except exceptions.BotoCoreError:
-            advice = "a change that was asked for may have been made: look before you repeat it"
-            raise UnreachableError(f"{self._endpoint} does not answer", advice) from None
+            advice = "a requested change may still have been made: check before you retry"
+            raise UnreachableError(f"{self._endpoint} does not respond", advice) from None
         return Answer(response.status_code, response.content)
 
     def _current_credentials(self) -> object:
@@ -92,16 +93,18 @@ class Profile:
         try:
             return self._credentials.get_frozen_credentials()
         except (exceptions.BotoCoreError, exceptions.ClientError, RuntimeError, ValueError):
-            # Without the reason: it can be whatever a credential process printed, and this text reaches the page.
-            raise ForbiddenError("the profile gives no credentials", "aws sts get-caller-identity says why") from None
+            # Omit the reason: it can contain anything a credential process printed, and this text reaches the page.
+            raise ForbiddenError(
+                "the profile provides no credentials", "run aws sts get-caller-identity to see why"
+            ) from None
 
 
 def _settings(session: Session) -> Any:  # noqa: ANN401 - botocore has no types
-    """Return endpoint, region and signature version, as a client of AWS KMS would have them."""
+    """Return the endpoint, region and signature version that an AWS KMS client would use."""
     settings = session.create_client("kms").meta
     of_aws = session.create_client("kms", config=Config(ignore_configured_endpoint_urls=True)).meta
     if settings.endpoint_url == of_aws.endpoint_url:
-        raise NotFoundError("no endpoint_url is set, so that requests would go to AWS", _SET_UP)
+        raise NotFoundError("no endpoint_url is set, so requests would go to AWS", _SET_UP)
     if settings.config.signature_version not in {"v4", "v4a"} & AUTH_TYPE_MAPS.keys():
         raise NotFoundError("cannot sign with the profile's signature_version", "use v4, or install awscrt for v4a")
     return settings

@@ -1,4 +1,4 @@
-"""Serves the page, and passes its requests on if they come from that page and are on the list."""
+"""The console's HTTP server: serves the page, and forwards its requests if the operation is on the allowlist."""
 
 import sys
 from collections.abc import Mapping
@@ -27,9 +27,8 @@ OPERATIONS: Final = frozenset(
         *("TagResource", "UntagResource", extension.SHRED_KEY, extension.SUSPEND_KEY),
     )
 )
-"""All that a session can do. None uses a key, returns a secret, makes a grant or changes a key's policy."""
+"""Everything that a session can do. None of these uses a key, returns a secret, creates a grant or changes a policy."""
 LONGEST: Final = 64 * 1024
-"""Maximum bytes of a request's body."""
 _LOOPBACK: Final = "127.0.0.1"
 _JSON: Final = "application/json"
 _TYPES: Final = {"css": "text/css", "html": "text/html", "js": "text/javascript", "svg": "image/svg+xml"}
@@ -54,17 +53,17 @@ _STATUSES: Final = {
 
 
 class Service(Protocol):
-    """The service, for one caller. Both methods raise OperatorError."""
+    """A Keystead client with one caller's credentials. Both methods raise OperatorError."""
 
     def call(self, operation: str, body: bytes) -> Answer:
-        """Return the answer to a request."""
+        """Send one request and return the response."""
 
     def caller(self) -> msgspec.Struct:
-        """Return who signs the requests."""
+        """Return the principal that signs the requests."""
 
 
 class Server(ThreadingTCPServer):
-    """Listens on loopback. It serves once ``sessions`` is set, whose links need the port."""
+    """An HTTP server on the loopback address. Set ``sessions`` before serving; its links need the bound port."""
 
     allow_reuse_address = True
     daemon_threads = True
@@ -80,14 +79,14 @@ class Server(ThreadingTCPServer):
         self.files: Final = _files()
 
     def handle_error(self, request: object, client_address: object) -> None:
-        """Name an unexpected error, without anything of the request. Browsers drop connections all the time."""
+        """Print the type of an unexpected error, but no request data. Dropped connections are normal, and ignored."""
         del request, client_address
         if not isinstance(error := sys.exception(), OSError):
-            try_print_message(f"a request of the page failed: {type(error).__name__}")
+            try_print_message(f"a request from the console page failed: {type(error).__name__}")
 
 
 def _files() -> Mapping[str, tuple[str, bytes]]:
-    """Return the type and the content of the page's files, by path."""
+    """Return the content type and content of each of the page's files, by URL path."""
     found = {
         f"/{file.name}": (_TYPES[suffix], file.read_bytes())
         for file in (files(__package__) / "page").iterdir()
@@ -97,13 +96,13 @@ def _files() -> Mapping[str, tuple[str, bytes]]:
 
 
 class _Handler(BaseHTTPRequestHandler):
-    """One request. The connection ends with it, so nothing that is left unread can be taken for another."""
+    """Handles one request and closes the connection, so unread input cannot be mistaken for another request."""
 
     server: Server
     timeout = 10
 
     def do_GET(self) -> None:
-        """Serve a file of the page. They are the same for everybody."""
+        """Serve a static file. These need no session, because they are the same for everyone."""
         try:
             self._require("Host", self.server.host)
             if self.path not in self.server.files:
@@ -113,7 +112,7 @@ class _Handler(BaseHTTPRequestHandler):
             self._refuse(error)
 
     def do_POST(self) -> None:
-        """Answer a request of the page."""
+        """Handle an API request from the page."""
         try:
             body = self._body()
             self._require("Host", self.server.host)
@@ -133,12 +132,14 @@ class _Handler(BaseHTTPRequestHandler):
             return Answer(HTTPStatus.OK, msgspec.json.encode(self.server.service.caller()))
         folder, _, operation = self.path.rpartition("/")
         if folder != "/operations" or operation not in OPERATIONS:
-            raise ServiceError("Forbidden", "The console does not pass this operation on.")
+            raise ServiceError("Forbidden", "The console does not allow this operation.")
         return self.server.service.call(operation, body)
 
     def _require(self, header: str, value: str) -> None:
         if self.headers.get_all(header) != [value]:
-            raise ServiceError("Forbidden", f"The console answers only its own page, at {self.server.origin}.")
+            raise ServiceError(
+                "Forbidden", f"The console only accepts requests from its own page, at {self.server.origin}."
+            )
 
     def _body(self) -> bytes:
         length = self.headers.get("Content-Length", "")
@@ -159,10 +160,10 @@ class _Handler(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def end_headers(self) -> None:
-        """Add the headers of every answer, also to the refusals of the base class."""
+        """Add the security headers to every response, including the base class's error responses."""
         for name, value in _HEADERS.items():
             self.send_header(name, value)
         super().end_headers()
 
     def log_message(self, *_: object) -> None:
-        """Log nothing: any page and any program can send requests here."""
+        """Log nothing, because any web page or local program can send requests here."""

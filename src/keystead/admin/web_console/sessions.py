@@ -1,4 +1,4 @@
-"""Links that work once, and the sessions that they open."""
+"""Single-use login links, and the browser sessions that they open."""
 
 from base64 import urlsafe_b64encode
 from collections.abc import Callable
@@ -11,7 +11,7 @@ from keystead.primitives.digest import sha256
 
 NO_SESSION: Final = "NoSession"
 LIFETIME: Final = 8 * 3_600_000
-"""Milliseconds. By the time of day, which goes on while a laptop sleeps."""
+"""Measured by the wall clock, which keeps running while a laptop sleeps."""
 MOST: Final = 16
 _SECRET: Final = 32
 
@@ -22,10 +22,13 @@ class _Session(NamedTuple):
 
 
 class Sessions:
-    """Shared by the server's threads. Secrets are compared by their digests, whose timing tells nothing of them."""
+    """The console's sessions, shared by the server's threads.
+
+    Secrets are compared by digest, so the timing of a comparison reveals nothing about them.
+    """
 
     def __init__(self, randomness: Randomness, clock: Clock, tell: Callable[[str], None]) -> None:
-        """``tell`` shows the secret of each new link to the user, the first one at once."""
+        """Create the first link. ``show_link`` is called with the secret of each new link, starting with that one."""
         self._randomness = randomness
         self._clock = clock
         self._tell = tell
@@ -34,11 +37,11 @@ class Sessions:
         self._link = self._next_link()
 
     def open(self, secret: str) -> str:
-        """Return the token of a new session for the secret of the newest link; raises ServiceError for any other."""
+        """Exchange the newest link's secret for a session token; raises ServiceError for any other secret."""
         link = _digest(secret)
         with self._lock:
             if link != self._link:
-                # If it was used before, there is no telling which of the two is the thief.
+                # A reused link may have been stolen, and either user could be the thief, so revoke its session.
                 self._sessions = {token: one for token, one in self._sessions.items() if one.link != link}
                 raise ServiceError(NO_SESSION, "This link is not valid. If it was used before, that session has ended.")
             token = self._new_secret()
@@ -48,7 +51,7 @@ class Sessions:
             return token
 
     def require(self, token: str) -> None:
-        """Raise ServiceError unless the token is that of a session which has not ended."""
+        """Raise ServiceError unless the token belongs to an unexpired session."""
         session = self._sessions.get(_digest(token))
         if session is None or session.ends <= self._clock.now():
             raise ServiceError(NO_SESSION, "This tab has no session, or it has ended. Open a new link.")

@@ -90,7 +90,7 @@ def test_copied_documents_prove_a_domain_without_anything_else(parties: Parties,
 def test_documents_of_another_domain_are_refused(parties: Parties, tmp_path: Path) -> None:
     """The given id decides."""
     directory = published(parties, tmp_path / "copied")
-    with pytest.raises(OperatorError, match="do not prove"):
+    with pytest.raises(OperatorError, match="failed verification"):
         read_domain(where(directory, "00" * 32))
     with pytest.raises(OperatorError, match="not a domain id"):
         read_domain(where(directory, "a name"))
@@ -98,5 +98,5 @@ def test_documents_of_another_domain_are_refused(parties: Parties, tmp_path: Pat
         read_domain(where(tmp_path / "empty", "00" * 32))
     with pytest.raises(OperatorError, match="only with the domain's id"):
         read_domain(where(directory, None))
-    with pytest.raises(OperatorError, match="no domain was founded"):
+    with pytest.raises(OperatorError, match="no Keystead installation"):
         read_domain(DomainSource(data=tmp_path / "nothing"))

@@ -124,7 +124,7 @@ def test_what_belongs_to_no_known_host_leaves_only_when_it_is_named(domain: Doma
 
 @pytest.mark.parametrize("name", ["host-c-identity", "ada", "nobody", ""])
 def test_nothing_of_another_host_can_be_named_in_addition(domain: Domain, name: str) -> None:
-    with pytest.raises(FormatError, match="of no known host: there are none"):
+    with pytest.raises(FormatError, match="not assigned to a host: there are none"):
         domain.build("host-b", also=(name,))
 
 

@@ -187,7 +187,7 @@ def test_unusable_certificates_are_told(tmp_path: Path) -> None:
     """Whether the file is missing or has none."""
     (tmp_path / "empty").touch()
     for files in ({"collector_authorities": "nowhere"}, {"collector_cert": str(tmp_path / "empty")}):
-        with pytest.raises(OperatorError, match="name PEM files"):
+        with pytest.raises(OperatorError, match="specify PEM files"):
             destinations(AuditConfiguration("", "", "", ["syslog+tls://a"], **files))
     _, (found,) = destinations(AuditConfiguration("", "", "", ["syslog+tls://logs.example"]))
     assert found.name == "logs.example:6514"

@@ -1,28 +1,28 @@
-// Each change of a key: its permission, what it means, and what it asks for.
+// The changes that the console can make to a key: each one's operation, explanation, form fields and parameters.
 
 import { code, field, fill, h, input } from "./elements.js";
 import { ALIAS, ALIAS_HINT } from "./new-key.js";
 import { ServiceError } from "./service.js";
 
-const CONFIRMED = 6; // characters at the end of a key's id; it begins with the time, like those of other keys
+const CONFIRMED = 6; // key IDs start with a timestamp, so only their end tells keys apart
 const USABLE = ["Enabled", "Disabled"];
 const ENDING = ["PendingDeletion", "PendingReplicaDeletion"];
 
-/** Changes of a key's state, in the order of their weight. */
+/** Changes to a key's state, from least to most destructive. */
 export const LIFE_CYCLE = [
     {
         operation: "EnableKey",
         applies: (key) => key.KeyState === "Disabled" && !key.isSuspended,
         label: "Enable",
-        summary: "Let it be used again.",
-        meaning: ["Everybody whom its policy or a grant allows can use the key again."],
+        summary: "Allow the key to be used again.",
+        meaning: ["Anyone who is allowed by the key policy or a grant can use the key again."],
         done: "The key is enabled.",
     },
     {
         operation: "DisableKey",
         applies: (key) => key.KeyState === "Enabled",
         label: "Disable",
-        summary: "Stop all use, until it is enabled.",
+        summary: "Block all use until the key is enabled again.",
         meaning: [
             "Every request that uses the key fails from now on. Data keys that applications already have keep working.",
             "Nothing is lost: you can enable it again at any time.",
@@ -34,7 +34,7 @@ export const LIFE_CYCLE = [
         applies: (key) => ENDING.includes(key.KeyState),
         label: "Cancel deletion",
         summary: "Keep the key.",
-        meaning: ["The key is not deleted. It stays unusable until you enable it."],
+        meaning: ["The key will not be deleted. It stays unusable until you enable it."],
         done: "The deletion is cancelled.",
     },
     {
@@ -44,7 +44,7 @@ export const LIFE_CYCLE = [
         label: "Suspend",
         summary: "Lock it to a private key that only you have.",
         meaning: [
-            "The key’s material is encrypted to your public key. Nobody can use it until you reinstate it with the private key. Operators can open older copies until they have dropped the present domain key.",
+            "The key’s material is encrypted to your public key. Nobody can use it until you reinstate it with the private key. Operators can decrypt older copies until they have dropped the current domain key.",
             h("strong", {}, "If you lose the private key, you lose this key and everything that it encrypted."),
         ],
         fields: (key) => [publicKeyField(), confirmation(key)],
@@ -75,9 +75,9 @@ export const LIFE_CYCLE = [
         operation: "Keystead.ShredKey",
         applies: () => true,
         label: "Shred",
-        summary: "Destroy it now, and for good.",
+        summary: "Destroy it immediately and permanently.",
         meaning: [
-            "The key ends at once, in this region. When operators have dropped its domain key, not even a backup brings it back.",
+            "The key stops working immediately in this region. Once operators have dropped its domain key, not even a backup can restore it.",
             h("strong", {}, "This cannot be undone. Everything that the key encrypted is lost."),
         ],
         fields: confirmation,
@@ -90,8 +90,8 @@ export const ROTATE = {
     operation: "RotateKeyOnDemand",
     label: "Rotate now",
     meaning: [
-        "The key gets a new version, which encrypts from now on. Older versions still decrypt, and applications need no change.",
-        "No data is encrypted again. A key can be rotated on demand only a limited number of times.",
+        "The key gets a new version, which is used for all new encryption. Older versions still decrypt, and applications need no changes.",
+        "Existing data is not re-encrypted. A key can be rotated on demand only a limited number of times.",
     ],
     done: "The key is rotated.",
 };
@@ -113,14 +113,14 @@ export const START_ROTATING = {
 export const STOP_ROTATING = {
     operation: "DisableKeyRotation",
     label: "Stop rotating",
-    meaning: ["The newest version encrypts until somebody rotates the key."],
+    meaning: ["The newest version stays in use until the key is rotated on demand."],
     done: "The key no longer rotates automatically.",
 };
 
 export const ADD_ALIAS = {
     operation: "CreateAlias",
     label: "Add alias",
-    meaning: ["Applications can name the key by its alias. Policies that test aliases may allow more with it."],
+    meaning: ["Applications can refer to the key by its alias. Policies with conditions on aliases may grant more access to the key."],
     fields: () => field("Alias", input("alias", { ...ALIAS, required: true }), ALIAS_HINT),
     members: ({ alias }, key) => ({ KeyId: undefined, TargetKeyId: key.KeyId, AliasName: `alias/${alias}` }),
     done: "The alias is added.",
@@ -129,7 +129,7 @@ export const ADD_ALIAS = {
 export const ADD_TAG = {
     operation: "TagResource",
     label: "Add tag",
-    meaning: ["A tag of the same name is replaced. Policies that test tags may allow more or less with the key."],
+    meaning: ["An existing tag with the same name is replaced. Policies with conditions on tags may grant more or less access to the key."],
     fields: () =>
         h(
             "div",
@@ -144,7 +144,7 @@ export const ADD_TAG = {
 export const removeAlias = (name) => ({
     operation: "DeleteAlias",
     label: "Remove alias",
-    meaning: [["Requests that name ", code(name), " fail from now on. The key stays."]],
+    meaning: [["Requests that use ", code(name), " will fail from now on. The key is not deleted."]],
     members: () => ({ KeyId: undefined, AliasName: name }),
     isDangerous: true,
     done: "The alias is removed.",
@@ -153,7 +153,7 @@ export const removeAlias = (name) => ({
 export const removeTag = (name) => ({
     operation: "UntagResource",
     label: "Remove tag",
-    meaning: [["Policies that test the tag ", code(name), " may allow more or less with the key."]],
+    meaning: [["Policies with conditions on the tag ", code(name), " may grant more or less access to the key."]],
     members: () => ({ TagKeys: [name] }),
     isDangerous: true,
     done: "The tag is removed.",
@@ -162,7 +162,7 @@ export const removeTag = (name) => ({
 export const revokeGrant = (grant) => ({
     operation: "RevokeGrant",
     label: "Revoke grant",
-    meaning: [[code(grantee(grant)), " loses what this grant allows. Policies and other grants still apply."]],
+    meaning: [[code(grantee(grant)), " loses the permissions of this grant. Policies and other grants still apply."]],
     members: () => ({ GrantId: grant.GrantId }),
     isDangerous: true,
     done: "The grant is revoked.",
@@ -170,11 +170,11 @@ export const revokeGrant = (grant) => ({
 
 export const grantee = (grant) => grant.GranteePrincipal ?? grant.GranteeServicePrincipal;
 
-/** The permission that an operation needs. */
+/** Return the IAM action that authorizes an operation. */
 export const actionOf = (operation) =>
     operation.includes(".") ? operation.replace("Keystead.", "keystead:") : `kms:${operation}`;
 
-/** The permissions of all changes. */
+/** The IAM actions of all changes. */
 export const ACTIONS = [
     ...LIFE_CYCLE,
     ROTATE,
@@ -223,6 +223,6 @@ async function publicKey(file) {
         ]);
         return new Uint8Array(await crypto.subtle.exportKey("spki", key));
     } catch {
-        throw new ServiceError("NoPublicKey", "This file has no public RSA key. Nothing of it was sent.");
+        throw new ServiceError("NoPublicKey", "This file does not contain an RSA public key. Nothing was sent.");
     }
 }

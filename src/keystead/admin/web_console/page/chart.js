@@ -1,4 +1,4 @@
-// Events by hour, as bars and as a table.
+// Event counts by hour, as a bar chart and as a table.
 
 import { h, quiet, table } from "./elements.js";
 import { count, moment, number } from "./format.js";
@@ -6,7 +6,7 @@ import { count, moment, number } from "./format.js";
 export const HOUR = 3_600;
 const LABELS = 6;
 
-/** Return so many hours from `start` on. Those that begin before `knownSince` may have more events. */
+/** Count events in `hours` hourly buckets from `start`. Buckets that begin before `knownSince` may be incomplete. */
 export function byHour(events, start, hours, knownSince) {
     const found = Array.from({ length: hours }, (_, place) => ({
         begins: start + place * HOUR,
@@ -24,7 +24,7 @@ export function chart(hours) {
     const busiest = hours.reduce((most, hour) => (hour.total > most.total ? hour : most));
     const top = roundedUp(busiest.total);
     const summary = busiest.total
-        ? `Events by hour. Most were in the hour from ${hourName(busiest)}: ${number(busiest.total)}.`
+        ? `Events by hour. The busiest hour started at ${hourName(busiest)}, with ${number(busiest.total)}.`
         : "No events in any hour.";
     const labelled = hours.filter((_, place) => place % Math.ceil(hours.length / LABELS) === 0);
     const label = (hour) =>
@@ -55,7 +55,7 @@ export function legend(hours) {
     return [
         entry("succeeded", "Succeeded"),
         entry("failed", "Failed"),
-        hours.some((hour) => hour.isPartial) && entry("partial", "Not all known"),
+        hours.some((hour) => hour.isPartial) && entry("partial", "Incomplete"),
     ];
 }
 
@@ -64,11 +64,11 @@ export function hourTable(hours) {
         .filter((hour) => hour.total)
         .map((hour) => [hourName(hour), number(hour.succeeded), number(hour.failed), hour.isPartial ? "no" : "yes"]);
     return rows.length
-        ? table("Events by hour", ["Hour", "Succeeded", "Failed", "All known"], rows.reverse())
+        ? table("Events by hour", ["Hour", "Succeeded", "Failed", "Complete"], rows.reverse())
         : quiet("No events.");
 }
 
-/** Styles are set as properties, because the content security policy forbids them as attributes. */
+/** Set a width or height through the style property, because the content security policy forbids style attributes. */
 export function sized(element, side, share) {
     element.style[side] = `${100 * share}%`;
     return element;
@@ -86,7 +86,7 @@ function hourName(hour) {
     return moment(hour.begins).slice(0, 16);
 }
 
-/** The end of the scale: a round number whose half is a whole one. */
+/** Return the top of the vertical axis: a round, even number, so that the middle label is an integer. */
 function roundedUp(most) {
     const power = 10 ** Math.floor(Math.log10(Math.max(most, 1)));
     return [2, 4, 6, 8, 10].map((step) => step * power).find((top) => top >= most);

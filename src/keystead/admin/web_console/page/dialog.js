@@ -1,8 +1,8 @@
-// Modal dialogs. The browser keeps the focus inside, closes them with Escape, and returns the focus.
+// Modal dialogs. The browser traps the focus inside them, closes them on Escape, and restores the focus afterwards.
 
 import { button, errorTitle, fill, h, newId, notice } from "./elements.js";
 
-/** Show something until it is closed. */
+/** Show content in a dialog with a Close button. */
 export function show(title, content) {
     const dialog = open(
         title,
@@ -17,15 +17,15 @@ export function show(title, content) {
 }
 
 /**
- * Say what a change means, and make it if the user confirms. `submit` gets the values of the fields, and returns what
- * to do once the dialog is closed. If it throws, the dialog stays and tells why.
+ * Explain a change, and make it if the user confirms. `submit` receives the form's values, and returns a callback to
+ * run after the dialog has closed. If it throws, the dialog stays open and shows the error.
  */
 export function confirm({ title, meaning, fields, label, isDangerous, submit }) {
     const problem = h("div", { role: "alert" });
     const go = h("button", { class: isDangerous ? "danger" : "primary" }, label);
-    // A key that is pressed once too often must confirm nothing.
+    // Focus Cancel, so that an accidental second keystroke does not confirm the change.
     const cancel = button("Cancel", () => dialog.close(), { autofocus: !fields });
-    const explained = h("div", { class: "meaning", id: newId() }, meaning);
+    const explained = h("div", { class: "explanation", id: newId() }, meaning);
     const form = h(
         "form",
         { submit: submitted },
@@ -47,7 +47,7 @@ export function confirm({ title, meaning, fields, label, isDangerous, submit }) 
             next();
         } catch (error) {
             if (dialog.open) fill(problem, notice("bad", errorTitle(error), error.message));
-      else show(title, notice("bad", errorTitle(error), error.message)); // closing it has cancelled nothing
+            else show(title, notice("bad", errorTitle(error), error.message)); // closing did not cancel the request
         } finally {
             form.removeAttribute("aria-busy");
         }

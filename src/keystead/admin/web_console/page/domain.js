@@ -1,4 +1,4 @@
-// The state of the domain. Nothing here changes it, and a change is only named.
+// The read-only view of the domain's state. Pending changes are shown by name only, never by content.
 
 import {
     badge,
@@ -20,7 +20,7 @@ import {
 import { capital, count, duration, number, relative, words } from "./format.js";
 import { call, pause } from "./service.js";
 
-const BUSY = 3_000; // milliseconds between two requests while something is under way
+const BUSY = 3_000; // while an installation or rotation is in progress
 const CALM = 30_000;
 const LASTING = ["AccessDeniedException", "ConsoleStopped", "NoSession"];
 const HOSTS = new Map([
@@ -34,9 +34,9 @@ const SLOTS = new Map([
     ["PKCS11", "HSM"],
 ]);
 const CAUSES = new Map([
-    ["ORDER", "an operator’s order"],
+    ["ORDER", "an operator"],
     ["AGE", "the age of the domain key"],
-    ["OPERATIONS", "the number of its operations"],
+    ["OPERATIONS", "the domain key’s operation count"],
 ]);
 const STEPS = ["Add a domain key", "Rewrap all keys", "Retire the old one", "Drop it"];
 const STEPS_DONE = new Map([
@@ -49,13 +49,13 @@ const STEPS_DONE = new Map([
     ["DROPPED", 4],
 ]);
 const INSTALLING = new Map([
-    ["ACCEPTED", "waits for the promise of"],
-    ["SPREADING", "waits to be installed by"],
+    ["ACCEPTED", "is waiting for a promise from"],
+    ["SPREADING", "is waiting to be installed by"],
 ]);
 
 export function domainView({ signal, me }) {
     const content = h("div", { class: "stack", "aria-busy": "true" }, quiet("Loading…"));
-    const following = checkbox("Keep up to date", { checked: true });
+    const following = checkbox("Refresh automatically", { checked: true });
 
     async function follow() {
         for (;;) {
@@ -63,7 +63,7 @@ export function domainView({ signal, me }) {
             fill(content, domain instanceof Error ? refused(domain) : described(domain));
             content.removeAttribute("aria-busy");
             if (LASTING.includes(domain.code)) return;
-            // Each request is an event in the audit trail, so none is made that nobody sees.
+            // Every request adds an event to the audit trail, so do not poll while the tab is hidden.
             await pause(!(domain instanceof Error) && isBusy(domain) ? BUSY : CALM, signal);
             while (document.hidden || !following.control.checked) await pause(BUSY, signal);
         }
@@ -89,7 +89,7 @@ function refused(error) {
     const commands = h("pre", {}, `echo '${policy}' > account.json\nkeystead principal update root --add-policy account.json`);
     return card("Operators decide who sees the domain", [
         quiet(
-            "Its state concerns all accounts, so not even a root user sees it by default. An operator allows it to the first account with these commands, and to another one with the ARN of its root user. If the account has a policy already, leave out the action *, which would widen it.",
+            "The domain is shared by all accounts, so by default not even a root user can see it. An operator can grant access to the first account with these commands, or to another account by using its root user’s ARN. If the account already has a policy, omit the action *, which would broaden it.",
         ),
         scrolling("Commands", commands),
     ]);
@@ -118,7 +118,7 @@ function described(domain) {
         ),
         waits.length
             ? waits
-            : notice("good", "All active members answer", "No change of the domain is being installed."),
+            : notice("good", "All active members are reachable", "No domain change is being installed."),
         domain.Rotation &&
             card(
                 `Rotation ${domain.Rotation.Number}`,
@@ -153,7 +153,7 @@ function described(domain) {
         h(
             "p",
             { class: "muted" },
-            `This is what a front end of Keystead ${domain.SoftwareVersion} says. Before you sign a change, rely only on what `,
+            `Reported by a front end running Keystead ${domain.SoftwareVersion}. Before you sign a change, rely only on what `,
             code("keystead operator sign"),
             " shows.",
         ),
@@ -165,10 +165,10 @@ function figures({ DomainId, DomainVersion, Hosts, Members, LastBackup }) {
     const serving = Hosts.filter((one) => one.Status === "SERVING");
     return [
         ["Version", DomainVersion, ["of domain ", code(DomainId.slice(0, 16))]],
-        ["Members", `${active.filter((one) => one.IsReachable).length} of ${active.length}`, "active modules answer"],
+        ["Members", `${active.filter((one) => one.IsReachable).length} of ${active.length}`, "active modules are reachable"],
         Hosts.length
-            ? ["Hosts", `${serving.length} of ${Hosts.length}`, "are known to serve"]
-            : ["Hosts", 1, "no other has joined"],
+            ? ["Hosts", `${serving.length} of ${Hosts.length}`, "are known to be serving"]
+            : ["Hosts", 1, "no other host has joined"],
         LastBackup
             ? ["Last backup", capital(relative(LastBackup.TakenDate)), restorable(LastBackup)]
             : ["Last backup", "None", code("keystead backup")],
@@ -177,7 +177,7 @@ function figures({ DomainId, DomainVersion, Hosts, Members, LastBackup }) {
 
 function restorable({ IsRestorable }) {
     if (IsRestorable === undefined) return "its domain keys are unknown";
-    return IsRestorable ? "its domain keys are there" : "cannot be restored";
+    return IsRestorable ? "its domain keys still exist" : "cannot be restored";
 }
 
 function* waitedFor({ Versions, Members, Hosts, LastBackup, Warnings }) {
@@ -198,26 +198,26 @@ function* waitedFor({ Versions, Members, Hosts, LastBackup, Warnings }) {
     if (away.length)
         yield notice(
             "bad",
-            `No answer from ${away.join(", ")}`,
-            "Other modules serve the requests. Most changes of the domain wait for every member.",
+            `No response from ${away.join(", ")}`,
+            "Other modules serve the requests. Most domain changes wait until every member is reachable.",
         );
     const down = Hosts.filter((one) => ["NOT_SERVING", "UNREACHABLE"].includes(one.Status)).map((one) => one.Name);
     if (down.length)
-        yield notice("bad", `No service from ${down.join(", ")}`, code("keystead status"), " on such a host says why.");
+        yield notice("bad", `Not serving: ${down.join(", ")}`, "Run ", code("keystead status"), " on the affected host to see why.");
     if (LastBackup?.IsRestorable === false)
         yield notice(
             "bad",
             "The last backup cannot be restored",
-            "A domain key that it needs has been dropped. Take another one.",
+            "A domain key that it needs has been dropped. Take a new backup.",
         );
     for (const warning of Warnings) yield notice("warning", "Keys are at risk", `${capital(warning)}.`);
 }
 
 function member(one) {
-    const answers = one.IsReachable ? badge("good", "Answers") : badge("bad", "No answer");
+    const answers = one.IsReachable ? badge("good", "Reachable") : badge("bad", "Unreachable");
     return [
         one.Name,
-        one.Role === "RECOVERY" ? badge("plain", "For recovery") : answers,
+        one.Role === "RECOVERY" ? badge("plain", "Recovery member") : answers,
         one.DomainVersion ?? "unknown",
         SLOTS.get(one.RootSlot) ?? one.RootSlot,
         code(one.ModuleId),
@@ -231,7 +231,7 @@ function rotation(one) {
             "li",
             { class: place < done && "done", "aria-current": place === done && "step" },
             text,
-            place < done && h("span", { class: "unseen" }, " (done)"),
+            place < done && h("span", { class: "visually-hidden" }, " (done)"),
         );
     const total = one.RewrappedKeys + one.RemainingKeys;
     const progress =
@@ -240,9 +240,9 @@ function rotation(one) {
         done === undefined ? quiet(`${words(one.Stage)}.`) : h("ol", { class: "steps" }, STEPS.map(step)),
         facts(
             ["Keys", [`${number(one.RewrappedKeys)} rewrapped, ${number(one.RemainingKeys)} left`, progress]],
-            ["Rate", one.KeysPerSecond !== undefined && `${count(one.KeysPerSecond, "key")} a second`],
+            ["Rate", one.KeysPerSecond !== undefined && `${count(one.KeysPerSecond, "key")} per second`],
             ["Time left", one.SecondsLeft !== undefined && `About ${duration(one.SecondsLeft)}`],
-            ["Begun", [exactly(one.BegunDate), `, by ${CAUSES.get(one.Cause) ?? one.Cause}`]],
+            ["Started", [exactly(one.BegunDate), `, triggered by ${CAUSES.get(one.Cause) ?? one.Cause}`]],
             ["Next change request", nextRequest(one)],
             [
                 "Before the drop",
@@ -259,5 +259,5 @@ function rotation(one) {
 
 function nextRequest({ Stage }) {
     const name = { PLANNED: "add-domain-key", RESEALED: "retire-domain-key", RETIRED: "drop-domain-key" }[Stage];
-    return name && [code(name), ". ", code("keystead rotation status"), " says whether operators have to sign it now."];
+    return name && [code(name), ". ", code("keystead rotation status"), " shows whether operators have to sign it now."];
 }

@@ -1,14 +1,14 @@
-// The only way by which anything gets into the page. Strings become text nodes, and never markup.
+// Builders for DOM elements, and the only way to add content to the page. Strings become text nodes, never markup.
 
 import { STATES, moment, relative, words } from "./format.js";
 
-// What is invisible or turns text around could make one name look like another. Joiners are part of many scripts.
+// Invisible and bidirectional control characters could make one name look like another. Many scripts need joiners.
 const INVISIBLE = /(?![\n\t\u200c\u200d])[\p{Cc}\p{Cf}\u2028\u2029]/gu;
-const SHOWN = 6_000; // milliseconds for which an announcement stays
+const SHOWN = 6_000;
 let lastId = 0;
 let announced;
 
-/** Return an element. Attributes that are functions listen to events; false and undefined are left out everywhere. */
+/** Create an element. Function attributes become event listeners; false and undefined values are omitted. */
 export function h(tag, attributes, ...children) {
     const element = document.createElement(tag);
     for (const [name, value] of Object.entries(attributes)) {
@@ -28,7 +28,7 @@ export function printable(text) {
     return text.replace(INVISIBLE, (character) => `\\u{${character.codePointAt(0).toString(16)}}`);
 }
 
-/** Replace the content of an element. Whoever uses the keyboard there stays on what is still the same. */
+/** Replace the content of an element, moving the keyboard focus to the equivalent new element if there is one. */
 export function fill(element, ...children) {
     const focused = element.contains(document.activeElement) ? document.activeElement : undefined;
     element.replaceChildren(...nodes(children));
@@ -42,7 +42,7 @@ export function newId() {
     return `id-${++lastId}`;
 }
 
-/** Tell everybody, screen readers too, what has just been done. */
+/** Show a temporary status message, which screen readers also announce. */
 export function announce(text) {
     const region = document.getElementById("announcement");
     fill(region, h("p", {}, text));
@@ -61,7 +61,7 @@ export function card(title, content, ...beside) {
     return h("section", { class: "card" }, head, content);
 }
 
-/** Return an element that gets its content when a promise is kept, or tells why it was not. */
+/** Return a placeholder that shows a promise's result when it resolves, or its error when it rejects. */
 export function later(promise) {
     const place = h("div", { "aria-busy": "true" }, quiet("Loading…"));
     promise
@@ -75,12 +75,12 @@ export function later(promise) {
 
 export function failure(error) {
     if (error.name === "AbortError") return undefined;
-    if (error.code === "AccessDeniedException") return notice("warning", "You may not see this", error.message);
+    if (error.code === "AccessDeniedException") return notice("warning", "You do not have permission to see this", error.message);
     return h("div", { role: "alert" }, notice("bad", errorTitle(error), error.message));
 }
 
 export function errorTitle(error) {
-    return words(String(error.code ?? "UnexpectedAnswer").replace(/^KMS|Exception$/g, ""));
+    return words(String(error.code ?? "UnexpectedResponse").replace(/^KMS|Exception$/g, ""));
 }
 
 export function notice(tone, title, ...content) {
@@ -88,7 +88,7 @@ export function notice(tone, title, ...content) {
 }
 
 export function quiet(...content) {
-    return h("p", { class: "quiet" }, content);
+    return h("p", { class: "muted-paragraph" }, content);
 }
 
 export function badge(tone, text) {
@@ -112,7 +112,7 @@ export function button(text, click, attributes = {}) {
 }
 
 export function copyable(text, what) {
-    const copy = () => navigator.clipboard.writeText(printable(text)).then(() => announce(`The ${what} is copied.`));
+    const copy = () => navigator.clipboard.writeText(printable(text)).then(() => announce(`Copied the ${what}.`));
     return h(
         "span",
         { class: "copyable" },
@@ -125,7 +125,7 @@ export function link(path, parameters, ...content) {
     return h("a", { href: address(path, parameters) }, content);
 }
 
-/** Return the address of a view. It is always within this page, whatever its parts are. */
+/** Return the URL of a view. It is always a fragment of this page, whatever the arguments contain. */
 export function address(path, parameters = {}) {
     const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value)).toString();
     return `#/${path.map(encodeURIComponent).join("/")}${query && `?${query}`}`;
@@ -139,7 +139,7 @@ export function exactly(seconds) {
     return [moment(seconds), " ", h("span", { class: "muted" }, `(${relative(seconds)})`)];
 }
 
-/** Return pairs of a name and a value as a list; pairs without a value are left out. */
+/** Render name-value pairs, omitting those without a value. */
 export function facts(...pairs) {
     const known = pairs.filter(([, value]) => value !== undefined && value !== false);
     return h(
@@ -165,9 +165,9 @@ export function table(name, columns, rows) {
     return scrolling(name, h("table", {}, h("thead", {}, head), h("tbody", {}, body)));
 }
 
-/** What may have to be scrolled must be reachable by keyboard. */
+/** Wrap content in a scrollable region that can be reached with the keyboard. */
 export function scrolling(name, content) {
-    return h("div", { class: "scrolling", role: "group", "aria-label": name, tabindex: 0 }, content);
+    return h("div", { class: "scroll-region", role: "group", "aria-label": name, tabindex: 0 }, content);
 }
 
 export function field(label, control, hint = undefined) {

@@ -1,4 +1,4 @@
-// Who used which key. The service has events, and no sums: these are of what the page has read, and say so.
+// The events view: who used which key. The service returns no totals, so counts cover only the events loaded so far.
 
 import { HOUR, byHour, chart, hourTable, legend, sized } from "./chart.js";
 import { show } from "./dialog.js";
@@ -26,8 +26,8 @@ import { count, isAlias, moment, number } from "./format.js";
 import { keyLink } from "./key-names.js";
 import { call, pause } from "./service.js";
 
-const PAGES = 20; // read without being asked again; each has up to 50 events
-const PACE = 500; // milliseconds between two pages, which is the account's quota
+const PAGES = 20; // each page has up to 50 events; the user can request more
+const PACE = 500; // matches the account's request quota
 const ROWS = 25;
 const TOP = 5;
 const SPANS = new Map([
@@ -39,7 +39,7 @@ const KINDS = new Map([
     ["", "Uses and changes"],
     ["changes", "Changes"],
     ["failures", "Failures"],
-    ["all", "All, also reading"],
+    ["all", "All, including read-only"],
 ]);
 const READING = /^(Keystead\.)?(Check|Describe|Get|List|Lookup|Search)/;
 
@@ -82,7 +82,7 @@ export function eventsView({ query, signal }) {
     ];
 }
 
-/** Return the parts of the page for one look-up, which fill as its pages arrive. */
+/** Return the result section for one lookup, which updates as each page of events arrives. */
 function report(wanted, signal) {
     const hours = Number(wanted.hours);
     const start = new Date().setMinutes(0, 0, 0) / 1000 - (hours - 1) * HOUR;
@@ -114,7 +114,7 @@ function report(wanted, signal) {
     async function read() {
         everything.setAttribute("aria-busy", "true");
         fill(older);
-        fill(status, "Reading…");
+        fill(status, "Loading…");
         try {
             const members = { StartTime: start, LookupAttributes: await attributes(wanted, signal) };
             for (let pages = 0; pages === 0 || (token && pages < PAGES); pages++) {
@@ -126,8 +126,8 @@ function report(wanted, signal) {
                 if (token) await paced;
             }
             const found = count(events.filter((event) => matches(event, wanted)).length, "event");
-            fill(status, token ? `${found} since ${moment(knownSince())}. There are older ones.` : found);
-            fill(older, token && button("Read older events", read));
+            fill(status, token ? `${found} since ${moment(knownSince())}. Older events are available.` : found);
+            fill(older, token && button("Load older events", read));
         } catch (error) {
             fill(everything, error.code === "UnsupportedOperationException" ? withoutReader() : failure(error));
         }
@@ -178,7 +178,7 @@ function report(wanted, signal) {
         );
         fill(
             list,
-            shown.length ? listed : quiet("No such events."),
+            shown.length ? listed : quiet("No matching events."),
             shown.length > rows &&
                 h(
                     "div",
@@ -193,7 +193,7 @@ function report(wanted, signal) {
     return everything;
 }
 
-/** The service takes one attribute. `matches` applies the rest. */
+/** The service accepts only one lookup attribute; `matches` applies the other filters in the browser. */
 async function attributes({ key, caller, kind }, signal) {
     const id = isAlias(key) ? (await call("DescribeKey", { KeyId: key }, signal)).KeyMetadata.Arn : key;
     const known = [
@@ -217,7 +217,7 @@ function matches(event, { caller, kind }) {
 function eventOf({ EventName, EventTime, ReadOnly, Resources, Username, CloudTrailEvent }) {
     const { userIdentity: identity, errorCode } = JSON.parse(CloudTrailEvent);
     const role = identity.sessionContext?.sessionIssuer?.userName;
-    // Callers choose the names of their sessions. The subject of a token is verified.
+    // Also show the token's subject: it is verified, whereas callers choose their own session names.
     const [subject] = Object.values(identity.sessionContext?.webIdFederationData?.attributes ?? {});
     const named = [role, Username].filter(Boolean).join("/") + (subject ? ` (${subject})` : "");
     return {
@@ -240,7 +240,7 @@ function callerLink(event, wanted) {
 function row(event, wanted) {
     const details = () => show(`${event.name} at ${moment(event.time)}`, json("Event", event.whole));
     return [
-        h("span", { class: "unbroken" }, moment(event.time)),
+        h("span", { class: "nowrap" }, moment(event.time)),
         event.name,
         callerLink(event, wanted),
         event.keys.map((arn) => h("div", {}, keyLink(arn))),
@@ -278,15 +278,15 @@ function missing({ ModulesAway, CompleteSince }, start) {
             {},
             "Module ",
             code(one.ModuleId),
-            " does not answer",
-            one.CompleteUntil && `: its events are known until ${moment(one.CompleteUntil)}`,
+            " does not respond",
+            one.CompleteUntil && `: its events are complete only until ${moment(one.CompleteUntil)}`,
             ".",
         ),
     );
     return [
         away.length > 0 && notice("warning", "Events may be missing", away),
         CompleteSince > start &&
-            notice("warning", "Older events may be missing", `They are complete since ${moment(CompleteSince)}.`),
+            notice("warning", "Older events may be missing", `Events are complete only since ${moment(CompleteSince)}.`),
     ];
 }
 

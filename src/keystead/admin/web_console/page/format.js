@@ -1,4 +1,4 @@
-// Values of the protocol in words.
+// Formats API values for display.
 
 const UNITS = [
     ["year", 31_536_000],
@@ -25,20 +25,20 @@ export const USAGES = new Map([
     ["ENCRYPT_DECRYPT", "Encrypt and decrypt"],
     ["SIGN_VERIFY", "Sign and verify"],
     ["GENERATE_VERIFY_MAC", "Generate and verify MACs"],
-    ["KEY_AGREEMENT", "Agree on keys"],
-    ["ENCAPSULATE_DECAPSULATE", "Encapsulate keys"],
+    ["KEY_AGREEMENT", "Key agreement"],
+    ["ENCAPSULATE_DECAPSULATE", "Key encapsulation"],
 ]);
 
 export function number(value) {
     return NUMBERS.format(value);
 }
 
-/** "1 key", "2,000 keys". */
+/** Format a count with its noun: "1 key", "2,000 keys". */
 export function count(value, noun) {
     return `${number(value)} ${noun}${value === 1 ? "" : "s"}`;
 }
 
-/** "PendingDeletion" and "PENDING_DELETION" as "Pending deletion". */
+/** Convert "PendingDeletion" or "PENDING_DELETION" to "Pending deletion". */
 export function words(name) {
     const lower = name
         .replace(/([a-z])([A-Z])/g, "$1 $2")
@@ -59,12 +59,12 @@ export function isAlias(name) {
     return /(^|:)alias\//.test(name);
 }
 
-/** What follows the last slash or colon of an ARN. */
+/** Return the part after the last slash or colon of an ARN. */
 export function lastPart(arn) {
     return arn.split(/[/:]/).at(-1);
 }
 
-/** Seconds since the epoch as "2026-12-25 18:04:09", in this computer's time zone. */
+/** Format a Unix time in seconds as "2026-12-25 18:04:09", in this computer's time zone. */
 export function moment(seconds) {
     const date = new Date(seconds * 1000);
     return new Date(date - date.getTimezoneOffset() * 60_000).toISOString().slice(0, 19).replace("T", " ");

@@ -1,4 +1,4 @@
-// Links to keys of which only the ARN is known. They show an alias once the service has told one.
+// Links to keys by ARN. Each link shows the key ID until the key's alias has been loaded.
 
 import { code, fill, link } from "./elements.js";
 import { lastPart } from "./format.js";
@@ -17,7 +17,7 @@ export function forgetNames() {
     names.clear();
 }
 
-/** Whoever may not list aliases sees ids. */
+/** Return the key's first alias; undefined if it has none or the caller may not list aliases. */
 async function nameOf(arn) {
     const found = await call("ListAliases", { KeyId: arn, Limit: 1 }).catch(() => undefined);
     return found?.Aliases[0]?.AliasName.replace("alias/", "");

@@ -1,4 +1,4 @@
-// One key: all that describes it, what its caller may do with it, and the way to each change.
+// The view of one key: its details, the caller's permissions on it, and buttons for each change.
 
 import * as changes from "./changes.js";
 import { confirm } from "./dialog.js";
@@ -48,13 +48,13 @@ export async function keyView({ id, signal }) {
     const page = h("div", { class: "stack" });
     const load = async () => {
         const content = await read(id, signal, load).then(described, (error) => gone(id, error, signal));
-        fill(page, h("p", { class: "trail" }, link(["keys"], {}, "Keys")), content);
+        fill(page, h("p", { class: "breadcrumb" }, link(["keys"], {}, "Keys")), content);
     };
     await load();
     return page;
 }
 
-/** Return the key's metadata, and all that the parts of the page share. Each part can be denied by itself. */
+/** Return the key's metadata, and the data that the page's sections share. Each request can be denied separately. */
 async function read(id, signal, reload) {
     const key = (await call("DescribeKey", { KeyId: id }, signal)).KeyMetadata;
     requireKey(key, id);
@@ -75,11 +75,11 @@ async function read(id, signal, reload) {
     return { ...key, name, aliases, actions, decisions, suspension, isSuspended, ask, list, reload };
 }
 
-/** Changes go to the ARN in the answer. A captured front end must not get one for another key than the page shows. */
+/** Changes use the ARN in the response, so a compromised front end must not be able to substitute another key's. */
 function requireKey({ KeyId, Arn }, wanted) {
     if (lastPart(Arn) === KeyId && Arn.endsWith(`:key/${KeyId}`) && (isAlias(wanted) || lastPart(wanted) === KeyId))
         return;
-    throw new ServiceError("UnexpectedAnswer", "The service describes another key than this one.");
+    throw new ServiceError("UnexpectedResponse", "The service returned a different key than the one requested.");
 }
 
 function described(key) {
@@ -96,7 +96,7 @@ function described(key) {
         card("Grants", later(grants(key))),
         card("Key policy", later(key.ask("GetKeyPolicy").then(({ Policy }) => json("Key policy", Policy)))),
     ];
-    const side = [card("Life cycle", lifeCycle(key)), card("Your permissions", permissions(key))];
+    const side = [card("Lifecycle", lifeCycle(key)), card("Your permissions", permissions(key))];
     return [
         heading(key.name, key.Description || undefined, state, link(["events"], { key: key.KeyId }, "Who used it")),
         key.DeletionDate &&
@@ -105,7 +105,7 @@ function described(key) {
                 "This key will be deleted",
                 "On ",
                 exactly(key.DeletionDate),
-                ". Until then you can cancel that.",
+                ". Until then you can cancel the deletion.",
             ),
         key.isSuspended && suspended(key.suspension),
         h("div", { class: "columns" }, h("div", { class: "stack" }, parts), h("div", { class: "stack" }, side)),
@@ -120,7 +120,7 @@ function overview(key) {
         );
     const rule = key
         .ask("Keystead.DescribeShredding")
-        .then(({ Rule, DueDate }) => (Rule ? ["In force", DueDate && [", due on ", exactly(DueDate)]] : "None"));
+        .then(({ Rule, DueDate }) => (Rule ? ["Active", DueDate && [", due on ", exactly(DueDate)]] : "None"));
     const regions = key.MultiRegionConfiguration;
     return facts(
         ["Key ID", copyable(key.KeyId, "key ID")],
@@ -210,7 +210,7 @@ async function grants(key) {
     const rows = (await key.list("ListGrants", "Grants")).map((grant) => [
         h(
             "div",
-            { class: "named" },
+            { class: "name-cell" },
             changes.grantee(grant),
             h("small", {}, grant.Name || code(grant.GrantId.slice(0, 16))),
         ),
@@ -243,14 +243,14 @@ function permissions(key) {
     const source = h(
         "div",
         { class: "card-foot" },
-        "As a security module decides for you, without an encryption context.",
+        "Evaluated for you by a security module, without an encryption context.",
     );
     return decided.length
         ? [entries("", decided.map(entry)), source]
-        : quiet("The service does not tell them for this key.");
+        : quiet("Your permissions for this key are not available.");
 }
 
-/** The end of the service's message: its beginning only repeats caller, action and key. */
+/** Return the end of the denial message; its beginning only repeats the caller, action and key. */
 function reason(decision) {
     return `${capital(decision.Reason.replace(/^.* on resource: \S+ (because |with )/, ""))}.`;
 }
@@ -271,7 +271,7 @@ function removal(key, change, what) {
     });
 }
 
-/** The page forbids nothing itself: a policy may allow the very request by a condition that no check could know. */
+/** The page never blocks a change itself: a policy condition on the request's own values may still allow it. */
 function propose(key, change) {
     const denied = denial(key, change);
     confirm({
@@ -283,7 +283,7 @@ function propose(key, change) {
                     "warning",
                     "You are not allowed to do this",
                     denied,
-                    " It fails, unless a policy allows it for the very values that you send.",
+                    " The request will fail, unless a policy allows it for the specific values that you send.",
                 ),
         ],
         fields: change.fields?.(key),
@@ -311,7 +311,7 @@ function suspended({ SuspendedDate, PublicKeyDigest, AwaitedDomainKeys }) {
         exactly(SuspendedDate),
         ". ",
         code("aws keystead reinstate-key"),
-        " brings it back, with ",
+        " reinstates it, using ",
         owner,
         ". ",
         copies(AwaitedDomainKeys),
@@ -320,11 +320,11 @@ function suspended({ SuspendedDate, PublicKeyDigest, AwaitedDomainKeys }) {
 
 function copies(awaited) {
     return awaited.length
-        ? `Older copies can be opened until operators have dropped ${count(awaited.length, "domain key")}.`
-        : "The domain keys of older copies are dropped.";
+        ? `Older copies can be decrypted until operators have dropped ${count(awaited.length, "domain key")}.`
+        : "The domain keys of older copies have been dropped.";
 }
 
-/** A shredded key exists for DescribeShredding alone. */
+/** Render a key that DescribeKey failed for. If it was shredded, DescribeShredding still knows it. */
 async function gone(id, error, signal) {
     const found =
         error.code === "NotFoundException" &&
@@ -345,12 +345,12 @@ async function gone(id, error, signal) {
                 ["ARN", code(found.KeyId)],
                 ["Shredded", found.MarkedDate && exactly(found.MarkedDate)],
                 [
-                    "Awaited domain keys",
+                    "Domain keys not yet dropped",
                     found.AwaitedDomainKeys.length > 0 && found.AwaitedDomainKeys.map((one) => h("div", {}, code(one))),
                 ],
-                ["Awaited region", found.AwaitedRegion],
+                ["Waiting for region", found.AwaitedRegion],
             ),
         ),
-        card("Modules that had its domain keys", table("Holders", ["Module", "Root slot", "Its sealing key"], holders)),
+        card("Modules that had its domain keys", table("Holders", ["Module", "Root slot", "Sealing key"], holders)),
     ];
 }

@@ -1,4 +1,4 @@
-// The list of keys. The service searches: the page has only what it shows.
+// The key list view. Searches run on the server; the page loads only the keys that it shows.
 
 import {
     address,
@@ -23,7 +23,7 @@ import { createKey } from "./new-key.js";
 import { call, pause } from "./service.js";
 
 const PAGE = 50;
-const TYPING = 200; // milliseconds without a keystroke after which the search begins
+const TYPING = 200; // the search starts after this long without a keystroke
 const MOST_TAGS = 3;
 const COLUMNS = ["Key", "State", "Type", "Tags", "Created", "Last used"];
 
@@ -62,7 +62,7 @@ export function keysView({ query, signal, me }) {
     }
 
     function list(keys) {
-        const nothing = text.value || state.value ? "No key matches." : "This account has no keys in this region yet.";
+        const nothing = text.value || state.value ? "No matching keys." : "This account has no keys in this region yet.";
         fill(results, keys.length ? table("Keys", COLUMNS, keys.map(row)) : quiet(nothing));
     }
 
@@ -86,14 +86,14 @@ export function keysView({ query, signal, me }) {
     return [
         heading(
             "Keys",
-            `Of account ${me.Account} in ${me.Region}`,
+            `Account ${me.Account} in ${me.Region}`,
             button("Create key", () => createKey(me), { class: "primary" }),
         ),
         h("div", { class: "card" }, form, results, h("div", { class: "card-foot" }, status, next)),
     ];
 }
 
-/** The service looks through a part of the keys for each request, so a page can take several. `found` gets each part. */
+/** Each request scans a limited number of keys, so a page can take several. `found` gets the keys so far. */
 async function nextPage(wanted, before, found, signal) {
     const keys = [];
     let { marker } = before;
@@ -116,12 +116,12 @@ function row({ KeyMetadata: key, Aliases, Tags, LastUsedDate }) {
     return [
         h(
             "div",
-            { class: "named" },
+            { class: "name-cell" },
             link(["keys", key.KeyId], {}, name ?? code(key.KeyId)),
             h("small", {}, key.Description || (name && code(key.KeyId))),
         ),
         stateBadge(key.KeyState),
-        h("div", { class: "unbroken" }, specName(key.KeySpec), h("small", {}, USAGES.get(key.KeyUsage))),
+        h("div", { class: "nowrap" }, specName(key.KeySpec), h("small", {}, USAGES.get(key.KeyUsage))),
         h(
             "div",
             { class: "row chips" },

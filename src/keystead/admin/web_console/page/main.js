@@ -1,4 +1,4 @@
-// Opens the session, and shows the view that the address names. No address changes anything.
+// Opens the session, and shows the view that the URL fragment selects. Opening a URL never changes anything.
 
 import { closeDialogs } from "./dialog.js";
 import { domainView } from "./domain.js";
@@ -60,16 +60,16 @@ function view(signal) {
     for (const entry of document.querySelectorAll("nav a"))
         entry.ariaCurrent = entry.hash === `#/${name}` ? "page" : null;
     const make = name === "keys" && id ? keyView : VIEWS.get(name);
-    if (!make) return [heading("There is no such page"), link(["keys"], {}, "Show the keys")];
+    if (!make) return [heading("Page not found"), link(["keys"], {}, "Show the keys")];
     return make({ id, query: new URLSearchParams(query), signal, me });
 }
 
 function unavailable(error) {
-    if (error.code !== "NoSession") return [heading("This cannot be shown"), failure(error)];
+    if (error.code !== "NoSession") return [heading("This page cannot be shown"), failure(error)];
     const advice = quiet(
         "Each link works once. ",
         code("keystead console"),
-        " has printed the next one in its terminal.",
+        " has printed a new one in its terminal.",
     );
     return [heading("Open the link in your terminal", error.message), h("div", { class: "card" }, advice)];
 }

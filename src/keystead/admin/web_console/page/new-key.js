@@ -26,13 +26,13 @@ export function createKey(me) {
     const offerSpecs = () => fill(spec, options(SPECS.get(usage.value).map((one) => [one, specName(one)])));
     usage.addEventListener("change", offerSpecs);
     offerSpecs();
-    let created; // kept, so that a second attempt after a refused alias makes no second key
+    let created; // stored, so that a retry after a rejected alias does not create a second key
 
     async function submit(values) {
         created ??= (await call("CreateKey", request(values, me.Account))).KeyMetadata.KeyId;
         if (values.alias) {
             await call("CreateAlias", { AliasName: `alias/${values.alias}`, TargetKeyId: created }).catch((error) => {
-                const advice = `The key ${created} is created, without the alias. Choose another one, or none.`;
+                const advice = `The key ${created} was created, but its alias was not. Choose another alias, or none.`;
                 throw new ServiceError(error.code, `${advice} ${error.message}`);
             });
         }
@@ -47,7 +47,7 @@ export function createKey(me) {
         meaning: h(
             "p",
             {},
-            "Security modules generate the key, and it never leaves them in clear. Its policy lets this account decide who may use it. Its type cannot be changed later.",
+            "Security modules generate the key, and it never leaves them in plaintext. Its policy lets this account decide who may use it. Its type cannot be changed later.",
         ),
         fields: [
             field("Alias", input("alias", ALIAS), `Optional. ${ALIAS_HINT}`),

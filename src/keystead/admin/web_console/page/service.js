@@ -1,10 +1,10 @@
-// Requests to the command that serves this page, which signs them. The page has a session token and no credentials.
+// Sends requests to the `keystead console` process, which signs them. The page has a session token, not credentials.
 
 const TOKEN = "token";
 const ATTEMPTS = 6;
-const PAUSE = 500; // milliseconds: the smallest quota is two requests a second
+const PAUSE = 500; // the lowest quota is two requests per second
 
-/** A refusal of the service or of the command, with the name that the protocol gives it. */
+/** An error response from Keystead or from the console process, with its protocol error code. */
 export class ServiceError extends Error {
     constructor(code, message) {
         super(message || code);
@@ -17,12 +17,12 @@ export async function openSession(secret) {
     sessionStorage.setItem(TOKEN, (await post("/session", secret)).Token);
 }
 
-/** Return who signs the requests, and where they go. */
+/** Return the principal that signs the requests, and their region and endpoint. */
 export function caller() {
     return post("/caller", sessionStorage.getItem(TOKEN));
 }
 
-/** Return the answer of an operation. Only a throttled request is repeated: it has changed nothing. */
+/** Call an operation and return its response. Only throttled requests are retried, since they changed nothing. */
 export async function call(operation, members = {}, signal = undefined) {
     for (let attempt = 1; ; attempt++) {
         try {
@@ -46,7 +46,7 @@ export async function everything(operation, members, entries, signal) {
     return found;
 }
 
-/** Wait for so many milliseconds; throws if the signal has ended the work by then. */
+/** Wait for a number of milliseconds; throws if the signal has been aborted by then. */
 export async function pause(milliseconds, signal) {
     await new Promise((resolve) => setTimeout(resolve, milliseconds));
     signal?.throwIfAborted();
@@ -56,7 +56,7 @@ async function post(path, secret, members = {}, signal = undefined) {
     const headers = { Authorization: `Bearer ${encodeURIComponent(secret)}` };
     const response = await fetch(path, { method: "POST", headers, body: JSON.stringify(members), signal }).catch(() => {
         signal?.throwIfAborted();
-        throw new ServiceError("ConsoleStopped", "The command keystead console does not run any more. Start it again.");
+        throw new ServiceError("ConsoleStopped", "keystead console is no longer running. Start it again.");
     });
     const body = await response.text();
     signal?.throwIfAborted();
@@ -70,6 +70,6 @@ function parsed(body) {
     try {
         return JSON.parse(body);
     } catch {
-        throw new ServiceError("UnexpectedAnswer", "The endpoint does not answer like Keystead.");
+        throw new ServiceError("UnexpectedResponse", "The response does not look like it came from Keystead.");
     }
 }
