@@ -85,7 +85,7 @@ def test_boto3_uses_the_key_and_nobody_else_does(service: Service, owner: dict[s
     root = service.client()
     assert root.describe_key(KeyId=key)["KeyMetadata"]["KeyState"] == "Enabled"
     for refused in (lambda: root.decrypt(CiphertextBlob=sealed), lambda: root.schedule_key_deletion(KeyId=key)):
-        with pytest.raises(ClientError, match="demands that one of its signers signs the request"):
+        with pytest.raises(ClientError, match="requires one of its signers to sign the request"):
             refused()
 
 

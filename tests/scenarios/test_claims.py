@@ -450,7 +450,7 @@ def test_a_request_names_new_key_material_and_the_older_is_not_designated_to_enc
     first, second = run.named
     assert (second["KeyId"], second["KeyMaterialId"]) == (first["KeyId"], "second")
     assert run.not_designated["__type"] == "KeyMaterialSupersededException"
-    assert "is not designated to encrypt: second is" in run.not_designated["message"]
+    assert "The current key material is second" in run.not_designated["message"]
     client = run.service.client()
     opened = [client.decrypt(CiphertextBlob=b64decode(one["CiphertextBlob"])) for one in run.named]
     assert [one["Plaintext"] for one in opened] == [SECRET, SECRET]

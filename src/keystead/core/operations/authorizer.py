@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, TypeVar
 
-from keystead.core.identities.session import attached_policies, caller_of
+from keystead.core.identities.caller import attached_policies, caller_of
 from keystead.core.keys.record import GRANTS, POLICY, OpenedKey
 from keystead.core.operations.access.grant_index import STEP, GrantIndex
 from keystead.core.operations.authorization_cache import AuthorizationCache, SizeLimitedCache

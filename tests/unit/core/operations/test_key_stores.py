@@ -133,13 +133,13 @@ def test_the_key_is_in_the_key_store_that_the_owner_named(
         return StoreKey(**members | {"store": OWN_HSMS})
 
     monkeypatch.setattr("keystead.services.key_stores.server.StoreKey", in_own_hsms)
-    with pytest.raises(FormatError, match="another key store"):
+    with pytest.raises(FormatError, match="different key store"):
         service.create(origin="AWS_CLOUDHSM", custom_key_store_id=store)
 
 
 def test_the_origin_must_fit_the_key_store(service: SimulatedService, stores: SimulatedKeyStores, store: str) -> None:
     """Otherwise CreateKey is refused."""
-    with refused("ValidationException", "The Origin of a key in this key store is AWS_CLOUDHSM."):
+    with refused("ValidationException", "Origin must be AWS_CLOUDHSM for a key in this key store."):
         service.create(origin="EXTERNAL_KEY_STORE", custom_key_store_id=store, xks_key_id="payments")
     assert not stores.backing.keys
 
@@ -347,7 +347,7 @@ def test_the_hsm_key_is_destroyed_with_the_kms_key(
     service.call("Keystead.ShredKey", key_id=key)
     stores.backing.failure = Failure.HSM_FAILED
     stores.reconcile()
-    assert stores.unfinished == [(key, "The HSM does not do what it is asked.")]
+    assert stores.unfinished == [(key, "The HSM failed to perform the operation.")]
     stores.backing.failure = None
     disconnect(service, store)
     stores.reconcile()

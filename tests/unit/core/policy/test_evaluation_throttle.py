@@ -26,7 +26,7 @@ def _exhausted() -> EvaluationThrottle:
 def test_expensive_work_is_throttled_over_the_rate() -> None:
     """Cheap work and other accounts are not."""
     shares = _exhausted()
-    with pytest.raises(ServiceError, match="too busy") as refused:
+    with pytest.raises(ServiceError, match="exceeded its rate limit") as refused:
         _spend(shares, CHEAP + 1)
     assert refused.value.code == "ThrottlingException"
     for _ in range(1_000):
@@ -49,7 +49,7 @@ def test_work_over_budget_counts() -> None:
     for _ in range(AHEAD * RATE // STEPS + 1):
         with pytest.raises(ServiceError, match="too many steps"):
             _spend(shares, STEPS + 1)
-    with pytest.raises(ServiceError, match="too busy"):
+    with pytest.raises(ServiceError, match="exceeded its rate limit"):
         _spend(shares, HALF)
 
 

@@ -93,7 +93,7 @@ def test_material_to_be_imported_here_is_listed_without_a_token(
 
 def test_no_message_replaces_an_existing_version(service: SimulatedService, key: OpenedKey) -> None:
     """Its ciphertexts could not be decrypted any more."""
-    with pytest.raises(RecordError, match="other versions"):
+    with pytest.raises(RecordError, match="do not match the key's versions"):
         synchronized_versions(service.vault, key, told(key, bytes(32)), {})
 
 

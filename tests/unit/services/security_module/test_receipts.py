@@ -68,7 +68,7 @@ def test_no_byte_of_a_receipt_may_change(story: ShreddedKey) -> None:
     receipt = receipts.CODEC.decode(encoded)
     with pytest.raises(SignatureError, match="every active member"):
         receipts.verify_receipt(receipts.encode_receipt(receipt.body, receipt.signatures[:1]), states)
-    with pytest.raises(ReceiptRefused, match="do not lead to"):
+    with pytest.raises(ReceiptRefused, match="not in the domain's verified history"):
         receipts.verify_receipt(encoded, {})
 
 

@@ -180,7 +180,7 @@ def test_nothing_is_done_without_a_signer(shared: Captured, action: str, signer:
     outcome = shared.ask(action, completed(shared, action), signer)
     assert outcome.change is None
     told = outcome.message or json.loads(bytes(outcome.body))["Items"][0]["ErrorMessage"]
-    assert "the key demands that one of its signers signs the request" in told
+    assert "the key requires one of its signers to sign the request" in told
 
 
 @pytest.mark.parametrize("signer", [OWNER, SPARE], ids=["first", "second"])

@@ -75,22 +75,22 @@ REFUSED = {
     "a custom key store for a key of ours": (
         {"custom_key_store_id": "cks-1"},
         "ValidationException",
-        "Origin AWS_KMS allows no CustomKeyStoreId.",
+        "Origin AWS_KMS does not allow a CustomKeyStoreId.",
     ),
     "an external key for imported material": (
         {"xks_key_id": "k", "origin": "EXTERNAL"},
         "ValidationException",
-        "Origin EXTERNAL allows no XksKeyId.",
+        "Origin EXTERNAL does not allow an XksKeyId.",
     ),
     "a key of no HSM": (
         {"origin": "AWS_CLOUDHSM"},
         "ValidationException",
-        "Origin AWS_CLOUDHSM needs a CustomKeyStoreId.",
+        "Origin AWS_CLOUDHSM requires a CustomKeyStoreId.",
     ),
     "no external key": (
         {"custom_key_store_id": "cks-1", "origin": "EXTERNAL_KEY_STORE"},
         "ValidationException",
-        "Origin EXTERNAL_KEY_STORE needs an XksKeyId.",
+        "Origin EXTERNAL_KEY_STORE requires an XksKeyId.",
     ),
     "an HMAC key in a key store": (
         {
@@ -100,12 +100,12 @@ REFUSED = {
             "key_usage": "GENERATE_VERIFY_MAC",
         },
         "UnsupportedOperationException",
-        "A custom key store has symmetric encryption keys of a single Region only.",
+        "Custom key stores support only single-Region symmetric encryption keys.",
     ),
     "a key of several Regions in a key store": (
         {"custom_key_store_id": "cks-1", "origin": "AWS_CLOUDHSM", "multi_region": True},
         "UnsupportedOperationException",
-        "A custom key store has symmetric encryption keys of a single Region only.",
+        "Custom key stores support only single-Region symmetric encryption keys.",
     ),
     "a tag key twice": ({"tags": [("a", "1"), ("a", "2")]}, "TagException", "Duplicate tag keys"),
     "a reserved tag": ({"tags": [("AWS:a", "1")]}, "TagException", "Tags beginning with aws: are reserved"),

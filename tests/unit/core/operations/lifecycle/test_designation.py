@@ -37,7 +37,8 @@ def test_a_new_name_makes_material_that_alone_encrypts_from_then_on(service: Sim
     second = encrypt(service, key_id, **named)
     assert second.key_material_id == "2027"
     with refused(
-        SUPERSEDED, f"The key material {first.key_material_id} of {first.key_id} is not designated to encrypt: 2027 is."
+        SUPERSEDED,
+        f"Key material {first.key_material_id} of {first.key_id} is not current. The current key material is 2027.",
     ):
         encrypt(service, key_id, key_material_id=first.key_material_id)
     assert encrypt(service, key_id, key_material_id="2027").key_material_id == "2027"

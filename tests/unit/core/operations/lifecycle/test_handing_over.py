@@ -124,7 +124,10 @@ def test_each_kind_of_suspension_has_its_own_secret(owner: Owner) -> None:
     """The error says which one is missing, and that of an earlier suspension does not help."""
     former = bytes(owner.call(HAND_OVER_KEY).sealed_key)
     for members in ({}, {"private_key": private_key()}, {"sealed_key": former + b"x"}):
-        with refused("ValidationException", "1 validation error detected: SealedKey is not what HandOverKey answered"):
+        with refused(
+            "ValidationException",
+            "1 validation error detected: SealedKey must be the sealed key that HandOverKey returned",
+        ):
             owner.call(REINSTATE_KEY, **members)
     with refused("KMSInvalidStateException"):
         owner.call(SUSPEND_KEY, public_key=public_key())
@@ -132,7 +135,7 @@ def test_each_kind_of_suspension_has_its_own_secret(owner: Owner) -> None:
     with refused("KMSInvalidStateException"):
         owner.confirm(former)
     owner.call(SUSPEND_KEY, public_key=public_key())
-    with refused("ValidationException", "1 validation error detected: One of LockKey and PrivateKey must be given"):
+    with refused("ValidationException", "1 validation error detected: Specify exactly one of LockKey and PrivateKey"):
         owner.call(REINSTATE_KEY, sealed_key=former)
     for name in (HAND_OVER_KEY, CONFIRM_HANDOVER):
         with refused("KMSInvalidStateException"):

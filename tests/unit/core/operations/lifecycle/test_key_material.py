@@ -73,7 +73,7 @@ def test_the_list_has_pages(rotated: Rotated) -> None:
 def test_only_one_version_ends(rotated: Rotated) -> None:
     """Everything else decrypts, and the key goes on. A repeated request changes nothing."""
     assert rotated.end(2).material_status == "END_PENDING"
-    with pytest.raises(Exception, match="has lost the key material"):
+    with pytest.raises(Exception, match="no longer has the key material"):
         rotated.service.decrypt(rotated.sealed[1])
     assert [rotated.service.decrypt(rotated.sealed[place]) for place in (0, 2)] == [b"attack at dawn"] * 2
     assert 2 not in rotated.service.records[rotated.key].tokens

@@ -322,9 +322,9 @@ def test_a_rule_can_be_described_replaced_and_deleted(service: SimulatedService,
 @pytest.mark.parametrize(
     ("members", "said"),
     [
-        ({}, "One of AgeInDays and UnusedInDays must be given"),
-        ({"age_in_days": 96}, "The rule would end the key in less than 7 days"),
-        ({"age_in_days": 30, "unused_in_days": 30}, "The rule would end the key in less than 7 days"),
+        ({}, "Specify AgeInDays, UnusedInDays or both"),
+        ({"age_in_days": 96}, "The rule would shred the key in less than 7 days"),
+        ({"age_in_days": 30, "unused_in_days": 30}, "The rule would shred the key in less than 7 days"),
     ],
 )
 def test_a_rule_needs_a_condition_and_a_week(

@@ -149,9 +149,11 @@ def test_the_owner_can_decrypt_the_lock_locally(service: SimulatedService, key_i
     lock = bytes(service.call(DESCRIBE_SUSPENSION, key_id=key_id).lock)
     lock_key = bytes(PrivateKey("RSA_3072", private_key()).decrypt("RSAES_OAEP_SHA_256", lock))
     for members in ({}, {"lock_key": lock_key, "private_key": private_key()}):
-        with refused("ValidationException", "1 validation error detected: One of LockKey and PrivateKey must be given"):
+        with refused(
+            "ValidationException", "1 validation error detected: Specify exactly one of LockKey and PrivateKey"
+        ):
             service.call(REINSTATE_KEY, key_id=key_id, **members)
-    with refused("ValidationException", "1 validation error detected: LockKey is not what the lock opens to"):
+    with refused("ValidationException", "1 validation error detected: LockKey does not match the key's lock"):
         service.call(REINSTATE_KEY, key_id=key_id, lock_key=bytes(32))
     assert service.call(REINSTATE_KEY, key_id=key_id, lock_key=lock_key).key_state == "Enabled"
     suspend(service, key_id)
@@ -191,7 +193,9 @@ def test_keys_with_a_rule_by_disuse_cannot_be_suspended(service: SimulatedServic
     """They would be shredded before the owner returns. Rules by age are allowed."""
     service.call(PUT_SHREDDING_RULE, key_id=key_id, unused_in_days=400)
     with refused(
-        "KMSInvalidStateException", f"{service.key_metadata(key_id).arn} is to be shredded when nobody uses it."
+        "KMSInvalidStateException",
+        f"{service.key_metadata(key_id).arn} has a rule that shreds it when unused. "
+        "Delete the shredding rule before suspending it.",
     ):
         suspend(service, key_id)
     service.call(PUT_SHREDDING_RULE, key_id=key_id, age_in_days=400)

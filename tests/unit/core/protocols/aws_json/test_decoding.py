@@ -206,7 +206,7 @@ def test_unreadable(body: bytes) -> None:
     """Anything but a JSON object in UTF-8 raises SerializationException."""
     refused = refusal("Encrypt", body)
     assert refused.code == "SerializationException"
-    assert refused.message in {"The request body is not UTF-8.", "The request body is not a JSON object."}
+    assert refused.message in {"The request body is not valid UTF-8.", "The request body is not a JSON object."}
 
 
 @pytest.mark.parametrize(("operation", "members", "place", "wanted"), MISTYPED.values(), ids=MISTYPED.keys())
