@@ -38,5 +38,5 @@ def test_whoever_shows_other_keys_under_a_known_fingerprint_is_refused(
 
 def test_another_answer_is_no_identity() -> None:
     """Another answer is refused."""
-    with pytest.raises(FormatError, match="wrong type"):
+    with pytest.raises(FormatError, match="unexpected response"):
         _verified_fingerprint(Signed(b"signature"))

@@ -53,7 +53,7 @@ PROBLEMS: dict[str, tuple[dict[str, Any], str]] = {
         "'my domain' is not a domain id",
     ),
     "no region": ({"regions": []}, "regions is empty"),
-    "a domain directory without a domain": ({}, "does not prove the domain: there is no genesis"),
+    "a domain directory without a domain": ({}, "valid chain of tokens for the domain: there is no genesis"),
 }
 
 

@@ -58,7 +58,7 @@ def test_another_domain_than_the_pinned_one_is_no_partner(tmp_path: Path, domain
     """The id decides, whoever wrote the documents."""
     domain.publish(HostDisk(tmp_path / "domain", public=True), 0)
     partners = PartnerDomains(written(tmp_path, bytes(32).hex()))
-    with pytest.raises(OperatorError, match="does not prove the domain"):
+    with pytest.raises(OperatorError, match="does not contain a valid chain of tokens"):
         partners.refresh()
     assert partners.state(FAR) is None
     assert not partners.excludes(NEAR)

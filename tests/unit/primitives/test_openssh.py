@@ -140,7 +140,7 @@ WRONG_BY_DEVICE = {
     "the signature is cut off": (BY_DEVICE[:-6], "truncated"),
     "bytes follow the counter": (BY_DEVICE + b".", "not an Ed25519 signature"),
     "the counter was changed": (BY_DEVICE[:-1] + b".", "does not verify"),
-    "it is the kind that files have": (string(b"ssh-ed25519") + string(bytes(64)), "of another type"),
+    "it is the kind that files have": (string(b"ssh-ed25519") + string(bytes(64)), "does not match its key"),
 }
 
 

@@ -259,8 +259,8 @@ def test_parameters_are_replaced(parties: Parties) -> None:
 
 WRONG: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
     "retiring a key that is not there": ("no such", lambda _: RetireDomainKey(bytes(16))),
-    "retiring a key again": ("already has this standing", lambda one: RetireDomainKey(old_key(one))),
-    "reinstating a key that is active": ("already has this standing", lambda one: ReinstateDomainKey(one.state.newest)),
+    "retiring a key again": ("already has this status", lambda one: RetireDomainKey(old_key(one))),
+    "reinstating a key that is active": ("already has this status", lambda one: ReinstateDomainKey(one.state.newest)),
     "dropping a key that is not there": ("no such", lambda one: DropDomainKey(bytes(16), offers_of(one, *NAMES), ())),
     "dropping a key that is not retired": (
         "it is not retired",

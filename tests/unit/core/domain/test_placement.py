@@ -115,7 +115,7 @@ def test_documents_lack_the_field_until_it_says_something(parties: Parties) -> N
 )
 def test_a_placement_has_one_form(wrong: Callable[[], object]) -> None:
     """What is signed has one encoding."""
-    with pytest.raises(ValueError, match=r"sorted|without attributes"):
+    with pytest.raises(ValueError, match=r"sorted|at least one attribute"):
         wrong()
 
 

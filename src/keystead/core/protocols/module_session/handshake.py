@@ -152,7 +152,7 @@ def offer(
     WrongDomain if it belongs to another one.
     """
     if greeting.domain is None:
-        raise errors.NoDomain("the module holds no domain token yet")
+        raise errors.NoDomain("the module has not joined a domain yet")
     if greeting.domain != domain:
         raise errors.WrongDomain("the module serves another domain")
     stated = _PREFIX + _hellos.encode(

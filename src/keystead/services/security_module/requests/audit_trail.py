@@ -53,17 +53,17 @@ def audit_block(
 class _KeyIndex:
     """The ARNs of the keys in a block."""
 
-    __slots__ = ("_places", "arns")
+    __slots__ = ("_indexes", "arns")
 
     def __init__(self) -> None:
         self.arns: dict[str, int] = {}
-        self._places: dict[OpenedKey, int] = {}
+        self._indexes: dict[OpenedKey, int] = {}
 
     def place(self, key: OpenedKey) -> int:
         """Return the index of a key, adding it if it is new."""
-        place = self._places.get(key)
+        place = self._indexes.get(key)
         if place is None:
-            place = self._places[key] = self.named(key.metadata.arn)
+            place = self._indexes[key] = self.named(key.metadata.arn)
         return place
 
     def named(self, arn: str) -> int:
