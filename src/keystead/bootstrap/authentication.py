@@ -2,7 +2,7 @@
 
 import asyncio
 import sys
-from collections.abc import Mapping
+from collections.abc import Coroutine, Iterator, Mapping
 from contextlib import AbstractContextManager, closing
 from functools import partial
 from pathlib import Path
@@ -70,161 +70,209 @@ async def _serve(
     trail: IdentityTrail,
     number: int,
 ) -> None:
-    """Serve as the process with this number."""
-    clock, randomness = system.HostClock(), SystemRandomness()
-    network = unix.UnixNetwork(group_may_connect=configuration.group_may_connect)
-    log = Log("authentication", clock)
-    sessions = {
-        Region(region.region): connected_modules.DomainSession(
-            network,
-            (*region.modules, *region.remote_modules),
-            identity,
-            domains[Region(region.region)],
-            clock,
-            randomness,
-        )
-        for region in configuration.regions
-    }
-    first = domains[Region(configuration.regions[0].region)]
-    file_cache = StoreFileCache(Path(configuration.directory))
-    disk = IdentityStoreDisk(file_cache)
+    """Obtain the identity store if this host is new, then run the process with this number."""
+    log = Log("authentication", system.HostClock())
+    first_domain = domains[Region(configuration.regions[0].region)]
     if configuration.register:
-        with closing(_other_services(config, identity, first)) as others:
-            await joining.obtain_register(disk, others, first, partial(log.rarely, "warning"))
-    cache = SnapshotCache()
-    credentials = SealedCredentials(disk, randomness, cache, file_cache.read_stamp)
-    authenticator = Authenticator(credentials, frozenset(domains), randomness)
-    last_uses = authenticator.last_uses
-    vouching = SessionVouching(sessions)
-    storage = StorageAuthorizer(
-        credentials,
-        authenticator.signing_keys,
-        lambda: credentials.keys.bucket_keys,
-        [region.region for region in configuration.regions],
-        randomness,
-        configuration.longest_presigned_url,
-        last_uses,
-    )
+        disk = system.HostDisk(Path(configuration.directory))
+        with closing(_other_services(config, identity, first_domain)) as peers:
+            await joining.obtain_register(disk, peers, first_domain, partial(log.rarely, "warning"))
+    await _AuthenticationProcess(config, configuration, identity, domains, trail, log).run(number)
 
-    def change(witness: Witness) -> AbstractContextManager[SealedCredentials]:
-        own = IdentityStoreDisk(file_cache)
-        return changing(own, SystemRandomness(), configuration.register, witness, cache)
 
-    identity_requests = IdentityRequests(
-        credentials,
-        authenticator.signing_keys,
-        frozenset(domains),
-        change,
-        trail,
-        randomness,
-        partial(identity_usage.log_failed_request, log),
-        limiter=identity_usage.build_limiter(configuration, clock),
-        last_uses=last_uses,
-    )
-    stored_uses = identity_usage.build_last_use_store(configuration, last_uses, credentials, log)
-    key_stores = [configured.trusted_key(Path(file), "key_stores").ed25519 for file in configuration.key_stores]
-    handover = RegisterHandover(credentials, lambda: first.state, identity.operator, identity.key, key_stores)
+class _AuthenticationProcess:
+    """The components of one process of the authentication service."""
 
-    def accept() -> FrontEndConnection:
-        return FrontEndConnection(
-            authenticator, storage, vouching, lambda: first.state, handover, clock, randomness, identity_requests
+    def __init__(
+        self,
+        config: Path,
+        configuration: role_configuration.AuthenticationConfiguration,
+        identity: session_keeper.OperatorIdentity,
+        domains: Mapping[Region, DomainDirectory],
+        trail: IdentityTrail,
+        log: Log,
+    ) -> None:
+        self._config_path = config
+        self._configuration = configuration
+        self._identity = identity
+        self._domains = domains
+        self._first_domain = domains[Region(configuration.regions[0].region)]
+        self._trail = trail
+        self._log = log
+        self._clock = system.HostClock()
+        self._randomness = SystemRandomness()
+        self._network = unix.UnixNetwork(group_may_connect=configuration.group_may_connect)
+        self._sessions = self._create_module_sessions()
+        self._vouching = SessionVouching(self._sessions)
+
+        directory = Path(configuration.directory)
+        self._file_cache, self._snapshots = StoreFileCache(directory), SnapshotCache()
+        disk = IdentityStoreDisk(self._file_cache)
+        self._credentials = SealedCredentials(disk, self._randomness, self._snapshots, self._file_cache.read_stamp)
+        self._sharing = RegisterSharing(
+            self._credentials, disk, log.reporter("register_not_shared"), _witness(trail).record_merge
+        )
+        self._archived_trail = archived_trail(directory, identity.key, Path(configuration.regions[0].domain_directory))
+
+        self._authenticator = Authenticator(self._credentials, frozenset(domains), self._randomness)
+        self._storage_authorizer = self._create_storage_authorizer()
+        self._identity_requests = self._create_identity_request_handler()
+        self._handover = self._create_handover()
+        self._last_use_store = identity_usage.build_last_use_store(
+            configuration, self._authenticator.last_uses, self._credentials, log
         )
 
-    directory, documents = Path(configuration.directory), Path(configuration.regions[0].domain_directory)
-    archived = archived_trail(directory, identity.key, documents)
-    sharing = RegisterSharing(credentials, disk, log.reporter("register_not_shared"), _witness(trail).record_merge)
+    async def run(self, number: int) -> None:
+        """Serve as the process with this number until a signal stops it."""
+        configuration = self._configuration
+        async with asyncio.TaskGroup() as tasks:
+            running = [tasks.create_task(work) for work in self._create_background_work()]
+            if number == 1:
+                running += [tasks.create_task(work) for work in self._create_first_process_work()]
+            listener = await self._network.listen(unix.numbered(configuration.listen, number), self._accept_connection)
+            async with (
+                offered(
+                    self._archived_trail,
+                    configuration if number == 1 else replace(configuration, audit_listen=None),
+                    self._network,
+                    self._clock,
+                    lambda refusal: self._log.rarely(
+                        "warning", "archiver_refused", kind=type(refusal).__name__, reason=str(refusal)
+                    ),
+                    lambda part: self._log.info("archived_part_removed", part=part),
+                ),
+                watched(
+                    self._build_monitoring_report,
+                    self._clock,
+                    configuration.monitoring,
+                    group_may_connect=configuration.group_may_connect,
+                    number=number,
+                ),
+            ):
+                await until_stopped()
+            await listener.close()
+            for task in running:
+                task.cancel()
+        await self._last_use_store.synchronize_file()
 
-    async def monitoring_report() -> Report:
-        without = [region for region, session in sessions.items() if session.current_session is None]
-        problem = f"no module of {', '.join(without)} has granted a session" if without else ""
-        trail_usage = archived.usage()
-        samples = [
+    def _create_module_sessions(self) -> dict[Region, connected_modules.DomainSession]:
+        return {
+            Region(region.region): connected_modules.DomainSession(
+                self._network,
+                (*region.modules, *region.remote_modules),
+                self._identity,
+                self._domains[Region(region.region)],
+                self._clock,
+                self._randomness,
+            )
+            for region in self._configuration.regions
+        }
+
+    def _create_storage_authorizer(self) -> StorageAuthorizer:
+        return StorageAuthorizer(
+            self._credentials,
+            self._authenticator.signing_keys,
+            lambda: self._credentials.keys.bucket_keys,
+            [region.region for region in self._configuration.regions],
+            self._randomness,
+            self._configuration.longest_presigned_url,
+            self._authenticator.last_uses,
+        )
+
+    def _create_identity_request_handler(self) -> IdentityRequests:
+        return IdentityRequests(
+            self._credentials,
+            self._authenticator.signing_keys,
+            frozenset(self._domains),
+            self._lock_store,
+            self._trail,
+            self._randomness,
+            partial(identity_usage.log_failed_request, self._log),
+            limiter=identity_usage.build_limiter(self._configuration, self._clock),
+            last_uses=self._authenticator.last_uses,
+        )
+
+    def _create_handover(self) -> RegisterHandover:
+        files = self._configuration.key_stores
+        key_stores = [configured.trusted_key(Path(file), "key_stores").ed25519 for file in files]
+        return RegisterHandover(
+            self._credentials, lambda: self._first_domain.state, self._identity.operator, self._identity.key, key_stores
+        )
+
+    def _accept_connection(self) -> FrontEndConnection:
+        return FrontEndConnection(
+            self._authenticator,
+            self._storage_authorizer,
+            self._vouching,
+            lambda: self._first_domain.state,
+            self._handover,
+            self._clock,
+            self._randomness,
+            self._identity_requests,
+        )
+
+    def _lock_store(self, recorder: Witness) -> AbstractContextManager[SealedCredentials]:
+        disk = IdentityStoreDisk(self._file_cache)  # each lock needs its own handle
+        return changing(disk, SystemRandomness(), self._configuration.register, recorder, self._snapshots)
+
+    def _create_background_work(self) -> Iterator[Coroutine[object, object, object]]:
+        """Yield the background tasks that every process runs."""
+        log = self._log
+        for session in self._sessions.values():
+            yield session.run()
+        for domain in self._domains.values():
+            yield follow(domain, log.reporter("domain_directory_not_followed"))
+        yield run_on_own_thread(partial(self._last_use_store.run, self._configuration.register))
+        yield configured.follow_register(
+            partial(asyncio.to_thread, self._credentials.refresh), log.reporter("register_not_followed")
+        )
+        yield follow_issuers(
+            self._network,
+            self._configuration.fetcher,
+            self._credentials,
+            self._lock_store,
+            self._trail,
+            self._identity_requests,
+            log.reporter("issuer_keys_not_fetched"),
+        )
+        yield configured.follow_modules(
+            self._config_path,
+            role_configuration.AuthenticationConfiguration,
+            configured.use_in_each_region(self._sessions),
+            log.reporter("configuration_not_followed"),
+        )
+
+    def _create_first_process_work(self) -> Iterator[Coroutine[object, object, object]]:
+        """Yield the tasks that only one process of a host runs: replacing sealing keys, and sharing the store."""
+        yield follow_other_services(
+            self._credentials,
+            self._trail.operator,
+            lambda: self._first_domain.state,
+            self._storage_authorizer.renewal.told,
+            self._clock,
+            lambda: self._lock_store(_witness(self._trail)),
+            partial(self._log.info, "register_keys_replaced"),
+            self._log.reporter("register_keys_not_replaced"),
+        )
+        if self._configuration.register:
+            peers = _other_services(self._config_path, self._identity, self._first_domain)
+            yield run_on_own_thread(partial(self._sharing.run, self._configuration.register, peers))
+
+    async def _build_monitoring_report(self) -> Report:
+        unserved = [region for region, session in self._sessions.items() if session.current_session is None]
+        problem = f"no module of {', '.join(unserved)} has granted a session" if unserved else ""
+        trail_usage = self._archived_trail.usage()
+        verdicts = self._authenticator.verdicts + self._storage_authorizer.verdicts + self._identity_requests.verdicts
+        samples = (
             metrics.TRAIL_SIZE.sample(trail_usage.size),
             metrics.TRAIL_FREE.sample(trail_usage.free),
-            metrics.REGISTER_KEYS.sample(credentials.has_own_keys),
-            metrics.REGISTER_WENT_BACK.sample(sharing.went_back),
-            metrics.REGISTER_LACKS_KEY.sample(sharing.lacks_key),
-            *(metrics.MODULES.sample(session.live, region) for region, session in sessions.items()),
-            *(
-                metrics.VERDICTS.sample(count, verdict)
-                for verdict, count in (authenticator.verdicts + storage.verdicts + identity_requests.verdicts).items()
-            ),
-        ]
-        return Report(problem, tuple(samples))
-
-    async with asyncio.TaskGroup() as tasks:
-        running = [
-            *(tasks.create_task(session.run()) for session in sessions.values()),
-            *(
-                tasks.create_task(follow(domain, log.reporter("domain_directory_not_followed")))
-                for domain in domains.values()
-            ),
-            tasks.create_task(run_on_own_thread(partial(stored_uses.run, configuration.register))),
-            tasks.create_task(
-                configured.follow_register(
-                    partial(asyncio.to_thread, credentials.refresh), log.reporter("register_not_followed")
-                )
-            ),
-            tasks.create_task(
-                follow_issuers(
-                    network,
-                    configuration.fetcher,
-                    credentials,
-                    change,
-                    trail,
-                    identity_requests,
-                    log.reporter("issuer_keys_not_fetched"),
-                )
-            ),
-            tasks.create_task(
-                configured.follow_modules(
-                    config,
-                    role_configuration.AuthenticationConfiguration,
-                    configured.use_in_each_region(sessions),
-                    log.reporter("configuration_not_followed"),
-                )
-            ),
-        ]
-        if number == 1:
-            following = follow_other_services(
-                credentials,
-                trail.operator,
-                lambda: first.state,
-                storage.renewal.told,
-                clock,
-                lambda: change(_witness(trail)),
-                partial(log.info, "register_keys_replaced"),
-                log.reporter("register_keys_not_replaced"),
-            )
-            running.append(tasks.create_task(following))
-            if configuration.register:
-                share = partial(sharing.run, configuration.register, _other_services(config, identity, first))
-                running.append(tasks.create_task(run_on_own_thread(share)))
-        listener = await network.listen(unix.numbered(configuration.listen, number), accept)
-        async with (
-            offered(
-                archived,
-                configuration if number == 1 else replace(configuration, audit_listen=None),
-                network,
-                clock,
-                lambda refusal: log.rarely(
-                    "warning", "archiver_refused", kind=type(refusal).__name__, reason=str(refusal)
-                ),
-                lambda part: log.info("archived_part_removed", part=part),
-            ),
-            watched(
-                monitoring_report,
-                clock,
-                configuration.monitoring,
-                group_may_connect=configuration.group_may_connect,
-                number=number,
-            ),
-        ):
-            await until_stopped()
-        await listener.close()
-        for task in running:
-            task.cancel()
-    await stored_uses.synchronize_file()
+            metrics.REGISTER_KEYS.sample(self._credentials.has_own_keys),
+            metrics.REGISTER_WENT_BACK.sample(self._sharing.went_back),
+            metrics.REGISTER_LACKS_KEY.sample(self._sharing.lacks_key),
+            *(metrics.MODULES.sample(session.live, region) for region, session in self._sessions.items()),
+            *(metrics.VERDICTS.sample(count, verdict) for verdict, count in verdicts.items()),
+        )
+        return Report(problem, samples)
 
 
 def _other_services(
