@@ -1,4 +1,4 @@
-"""``keystead principal end-sessions``: ends temporary credentials before they expire."""
+"""``keystead principal end-sessions``: revokes temporary credentials before they expire."""
 
 import re
 from datetime import UTC, datetime
@@ -20,14 +20,14 @@ _SESSION_KEY_ID: Final = re.compile(r"ASIA[A-Z2-7]{16}")
 
 
 class EndReport(msgspec.Struct, frozen=True):
-    """``keystead principal end-sessions --json``."""
+    """The output of ``keystead principal end-sessions --json``."""
 
     ended: str
     before: str
 
 
 def end_sessions(data: Path, name: str, before: str, *, as_json: bool) -> int:
-    """End all sessions that have this name in their past and began before a time; raises OperatorError."""
+    """Revoke all sessions that derive from ``name`` and began before a cutoff time; raises OperatorError."""
     now = HostClock().now()
     until = _time(before, now) if before else now
     with lock_credentials(data, "end-sessions") as credentials:
@@ -44,9 +44,9 @@ def end_sessions(data: Path, name: str, before: str, *, as_json: bool) -> int:
 
 
 def _resolve_name(stored: StoredRegister, name: str) -> str:
-    """Return the name as sessions have it; raises NotFoundError or UsageError for one that no live session can have.
+    """Return the id by which sessions refer to ``name``; raises NotFoundError or UsageError if none can.
 
-    Sessions and subjects are not stored, so only the form of a session's id and the issuer of a subject are checked.
+    Sessions and token subjects are not stored, so only a session id's syntax and a subject's issuer can be checked.
     """
     issuer, has_subject, _ = name.partition("|")
     if has_subject and not name.startswith(("arn:", "user/", "role/")):

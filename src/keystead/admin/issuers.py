@@ -1,4 +1,4 @@
-"""``keystead principal issuer``: registers the identity providers whose tokens lead to roles."""
+"""``keystead principal issuer``: registers the identity providers whose tokens can be used to assume roles."""
 
 from pathlib import Path
 from typing import Final
@@ -16,7 +16,7 @@ from keystead.host.terminal import Exit, print_message, show, show_json
 from keystead.identifiers import AccountId
 
 _AWS: Final = "sts.amazonaws.com"
-"""The audience of tokens for AWS. Whoever gets one, here or there, could use it at the other place."""
+"""The audience of tokens meant for AWS. If both accept it, a token sent to one can be replayed at the other."""
 
 
 class IssuerReport(msgspec.Struct, frozen=True):
@@ -24,7 +24,7 @@ class IssuerReport(msgspec.Struct, frozen=True):
 
     name: str
     arn: str
-    """By which trust policies in the installation's own account name it."""
+    """The ARN by which trust policies in the installation's own account refer to the issuer."""
     url: str
     audiences: list[str]
     subject_claim: str
@@ -35,15 +35,15 @@ class IssuerReport(msgspec.Struct, frozen=True):
 
 
 class IssuerOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """What an operator says of an issuer."""
+    """The options of ``keystead principal issuer put``."""
 
     keys: Path | None
-    """File with its public keys; None if they are to be fetched."""
+    """A file with the issuer's public keys; None to fetch them."""
     url: str
-    """Empty if it is that in the name."""
+    """Empty to use the issuer's name with ``https://``."""
     audiences: tuple[str, ...]
     accepts_aws_tokens: bool
-    """Whether tokens for AWS are for this installation, too."""
+    """Whether to also accept tokens whose audience is AWS STS."""
     subject_claim: str
 
 
@@ -65,7 +65,7 @@ def put_issuer(data: Path, name: str, options: IssuerOptions, *, as_json: bool) 
     with lock_credentials(data, "issuer-put") as credentials:
         stored, now = credentials.stored, HostClock().now()
         is_new = all(one.name != name for one in stored.issuers)
-        # Sessions from before it was removed must not live again.
+        # If the issuer was removed earlier, its old sessions must not become valid again.
         ended = with_ended(stored.ended, f"{name}|", now, now) if is_new else stored.ended
         credentials.store(replace(stored, issuers=issuers.put_issuer(stored.issuers, issuer), ended=ended))
         account = stored.identities[0].account
@@ -86,7 +86,7 @@ def _read_keys(file: Path) -> tuple[issuers.IssuerKey, ...]:
 
 
 def remove_issuer(data: Path, name: str, *, as_json: bool) -> int:
-    """Remove an issuer, and end the sessions that its tokens led to."""
+    """Remove an issuer, which invalidates the sessions obtained with its tokens."""
     with lock_credentials(data, "issuer-remove") as credentials:
         stored = credentials.stored
         credentials.store(replace(stored, issuers=issuers.remove_issuer(stored.issuers, name)))

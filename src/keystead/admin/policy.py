@@ -30,7 +30,7 @@ class ExplainOptions(msgspec.Struct, frozen=True, kw_only=True):
     data: Path | None
     """Data directory where the principal is registered; None if the options name the principal's policies."""
     must_be_registered: bool
-    """Whether it is an error if the principal is not there. Otherwise the options name its policies."""
+    """Whether an unknown principal is an error. Otherwise only the policies named in the options apply to it."""
     action: str
     key: str
     grants: Path | None
@@ -64,7 +64,7 @@ class ListedGrants(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class Verdict(msgspec.Struct, frozen=True):
-    """``keystead policy explain --json``."""
+    """The output of ``keystead policy explain --json``."""
 
     allowed: bool
     verdict: str
@@ -125,7 +125,7 @@ def _unregistered_caller(options: ExplainOptions) -> Caller:
 
 
 def _registered_caller(data: Path, name: str) -> Caller:
-    """Return a registered principal; for a role, a session that starts now."""
+    """Return a principal from the identity store. A role is represented by a session that starts now."""
     register, now = read_effective(data), HostClock().now()
     identity = find_identity(register, name)
     session = sessions.StsSession(

@@ -1,6 +1,6 @@
-"""Finds what no request can match in the policies of principals: misspelled names, and Deny statements without effect.
+"""Finds parts of identity policies that no request can match: misspelled names and ineffective Deny statements.
 
-Such policies are valid, because they may be about other services. So operators are told, and nothing is refused.
+Such policies are valid, because they may be meant for other services. So they cause warnings, not errors.
 """
 
 from collections.abc import Iterator
@@ -24,7 +24,7 @@ from keystead.core.policy.operators import OPERATORS, resource
 from keystead.core.policy.patterns import matcher, pattern
 
 _OWN: Final = ("iam:", "keystead:", "kms:", "sts:")
-"""Prefixes of which no other service has actions or condition keys."""
+"""Prefixes of actions and condition keys that belong to no service other than Keystead."""
 ACTIONS: Final = frozenset(
     (
         *(f"kms:{name}" for name in OPERATIONS if "." not in name and name != "ReEncrypt"),
@@ -36,7 +36,7 @@ ACTIONS: Final = frozenset(
         *("sts:SetSourceIdentity", "sts:TagSession"),
     )
 )
-"""The actions with these prefixes that requests need."""
+"""All actions with these prefixes that some request requires."""
 CONDITION_KEYS: Final = frozenset(
     (
         *("iam:permissionsboundary", "iam:policyarn", "iam:resourcetag/"),
@@ -55,7 +55,10 @@ CONDITION_KEYS: Final = frozenset(
         *("sts:externalid", "sts:rolesessionname", "sts:sourceidentity", "sts:transitivetagkeys"),
     )
 )
-"""The condition keys with these prefixes that requests have, in lower case. Behind a colon or a slash comes a name."""
+"""All condition keys with these prefixes that some request has, in lower case.
+
+A trailing colon or slash is followed by a name, such as a tag key.
+"""
 
 _NAMED: Final = tuple(key for key in CONDITION_KEYS if key.endswith((":", "/")))
 _PRESENT_KEYS: Final = trust.CONDITION_KEYS | {key for key, source in SOURCES.items() if source != ValueSource.NOBODY}
@@ -64,7 +67,7 @@ _WITHOUT_RESOURCE: Final = frozenset(action.lower() for action in IDENTITY_ONLY 
 
 
 def unmatched(document: PolicyDocument) -> tuple[str, ...]:
-    """Return what is wrong with a policy, a sentence for each action and condition key that no request has."""
+    """Return a warning for each action, condition key, ARN and Deny statement that no request can match."""
     listed = [text for one in document.statements for text in (one.actions.texts if one.actions else ())]
     actions = [text for text in dict.fromkeys(listed) if text.lower().startswith(_OWN) and not _is_action(text)]
     keys = [key for key in keys_in(document) if key.startswith(_OWN) and not _is_condition_key(key)]
@@ -92,7 +95,7 @@ def describe_changed_meanings(document: PolicyDocument) -> Iterator[str]:
 
 
 def _describe_trust_changes(document: PolicyDocument, name: str) -> Iterator[str]:
-    """Yield what has changed for the only statement of a trust policy."""
+    """Yield how the evaluation has changed for a trust policy that has a single statement."""
     (statement,) = document.statements
     for provider in trust.providers_in(statement):
         claims = [

@@ -1,4 +1,4 @@
-"""``keystead principal``: manages users, roles, access keys and sessions in the authentication service's register."""
+"""``keystead principal``: manages the users, roles, access keys and sessions of the identity store."""
 
 import json
 import os
@@ -36,7 +36,7 @@ from keystead.services.authentication.credentials import SealedCredentials
 from keystead.services.authentication.trail import Witness
 
 _LAST_CHARACTER: Final = "\xff"
-"""The last character that policies may contain."""
+"""The highest code point that a policy may contain."""
 _COMPACT: Final = -1
 
 
@@ -74,7 +74,7 @@ def read_policy(path: Path, kind: PolicyKind) -> tuple[str, PolicyDocument]:
 
 
 def json_problem(text: str) -> str:
-    """Return where and why a text is not JSON; empty if it is."""
+    """Return the position and cause of a JSON syntax error; an empty string if there is none."""
     try:
         json.loads(text)
     except json.JSONDecodeError as error:
@@ -102,11 +102,11 @@ class Attachments(msgspec.Struct, frozen=True, kw_only=True):
     policies: tuple[Path, ...]
     boundary: Path | None = None
     tags: tuple[str, ...]
-    """Each ``KEY=VALUE``."""
+    """Tags as ``KEY=VALUE``."""
     default_key: str = ""
     trust: Path | None = None
     longest: int = registers.SESSION_SECONDS
-    """Maximum seconds of a session that somebody obtains by taking the role."""
+    """The role's MaxSessionDuration."""
 
 
 class SessionOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -127,25 +127,25 @@ class IdentityReport(msgspec.Struct, frozen=True):
     tags: dict[str, str]
     policies: list[str]
     boundary: str
-    """A text, or the ARN of a managed policy."""
+    """A policy document, or the ARN of a managed policy."""
     default_key: str
     trust: str
-    """With unique ids in place of ARNs, as it is stored."""
+    """The trust policy as it is stored, with unique ids in place of ARNs."""
     longest: int
-    """Seconds of a session of the role."""
+    """The role's MaxSessionDuration in seconds."""
     description: str
     created: str
-    """Empty if an earlier version registered it."""
+    """Empty if an earlier version of Keystead created the principal."""
     policy_names: list[str]
     managed_policies: list[str]
-    """ARNs."""
+    """The ARNs of the attached managed policies."""
     inactive_access_keys: list[str]
     signers: dict[str, str]
-    """Of asymmetric access keys, by id: the value of ``keystead:SignedWith`` in key policies."""
+    """For each asymmetric access key id, the value of ``keystead:SignedWith`` to use in key policies."""
 
 
 def remove_principal(data: Path, name: str, *, as_json: bool) -> int:
-    """Remove a user or role from the register."""
+    """Remove a user or role from the identity store."""
     with lock_credentials(data, "remove") as credentials:
         gone = registers.find_identity(credentials.register, name)
         credentials.replace(registers.remove_identity(credentials.register, name))
@@ -172,7 +172,7 @@ def make_access_key(data: Path, name: str, *, as_json: bool) -> int:
 
 
 def register_public_half(data: Path, name: str, public_half: str) -> str:
-    """Register an asymmetric access key, whose secret its owner keeps, and return its id; raises OperatorError."""
+    """Register the public key of an asymmetric access key, and return its id; raises OperatorError."""
     access_key_id, public = read_public_half(public_half)
     with lock_credentials(data, "key") as credentials:
         arn, key = registers.arn_of(credentials.register, name), registers.AccessKey(access_key_id, b"")
@@ -210,7 +210,7 @@ def revoke_access_key(data: Path, access_key_id: str, *, as_json: bool) -> int:
 
 
 def open_session(data: Path, name: str, options: SessionOptions, *, as_json: bool) -> int:
-    """Print temporary credentials."""
+    """Create a session and print its temporary credentials."""
     policies = tuple(load_policy(path, PolicyKind.SESSION) for path in options.attachments.policies)
     credentials = _credentials(credentials_disk(data))
     identity, now = registers.find_identity(credentials.register, name), system.HostClock().now()
@@ -249,9 +249,9 @@ def list_principals(data: Path, *, as_json: bool) -> int:
 
 
 def check_principals(data: Path, *, as_json: bool) -> int:
-    """Print what no request can match in stored policies, and statements that earlier versions evaluated differently.
+    """Print warnings for stored policies, and the statements that earlier versions evaluated differently.
 
-    Returns ``Exit.WAITING`` for the former only, because the latter are usually what their authors meant.
+    Only warnings cause ``Exit.WAITING``, because the new evaluation is usually what a statement's author meant.
     """
     found: dict[str, list[str]] = {}
     has_problems = False
@@ -269,7 +269,7 @@ def check_principals(data: Path, *, as_json: bool) -> int:
 
 
 def _list_policies(stored: StoredRegister) -> Iterator[tuple[str, list[PolicyDocument]]]:
-    """Yield the ARN and policies of each principal, and of each managed policy that no principal has."""
+    """Yield the ARN and policies of each principal, and of each managed policy that is not in use."""
     for identity in effective(stored.identities, stored.policies):
         texts = [(text, PolicyKind.IDENTITY) for text in identity.policies]
         texts += [(identity.boundary, PolicyKind.BOUNDARY), (identity.trust, PolicyKind.TRUST)]
@@ -281,12 +281,12 @@ def _list_policies(stored: StoredRegister) -> Iterator[tuple[str, list[PolicyDoc
 
 
 def read_stored(data: Path) -> StoredRegister:
-    """Return all that the register of a data directory contains; raises OperatorError."""
+    """Return the identity store of a data directory; raises OperatorError."""
     return _credentials(credentials_disk(data)).stored
 
 
 def trail_ends(data: Path) -> tuple[TrailEnd, ...]:
-    """Return how far trails went at the last change of the register; nothing if this data directory has none."""
+    """Return the audit trail positions recorded in the identity store; none if the data directory has no store."""
     directory = data / roles.AUTHENTICATION
     if not (directory / sealed_file(SHARED_CREDENTIALS)).exists():
         return ()
@@ -294,16 +294,16 @@ def trail_ends(data: Path) -> tuple[TrailEnd, ...]:
 
 
 def read_effective(data: Path) -> registers.Register:
-    """Return the identities of a data directory as requests show them: with managed policies; raises OperatorError."""
+    """Return a data directory's identities with their managed policies resolved; raises OperatorError."""
     stored = read_stored(data)
     return effective(stored.identities, stored.policies)
 
 
 @contextmanager
 def lock_credentials(data: Path, subcommand: str) -> Iterator[SealedCredentials]:
-    """Lock the credentials of a data directory against changes by other processes and hosts; raises OperatorError.
+    """Lock a data directory's identity store against changes by other processes and hosts; raises OperatorError.
 
-    The audit trail gets each change, with this command of ``keystead principal``.
+    Each change is recorded in the audit trail under this subcommand of ``keystead principal``.
     """
     disk = credentials_disk(data)
     with (
@@ -315,14 +315,14 @@ def lock_credentials(data: Path, subcommand: str) -> Iterator[SealedCredentials]
 
 
 def shared_database(data: Path) -> str:
-    """Return the URL of the database by which hosts share the register; empty if there is none."""
+    """Return the URL of the database through which hosts share the identity store; empty if there is none."""
     repository = data_directory.repository_of(data)
     return repository if is_url(repository) else ""
 
 
 @contextmanager
 def explained() -> Iterator[None]:
-    """Raise an OperatorError for whatever prevents a change of the register."""
+    """Convert errors that prevent a change of the identity store into an OperatorError with a remedy."""
     try:
         yield
     except errors.UnknownSealingKey as error:
@@ -353,7 +353,7 @@ def explained() -> Iterator[None]:
 
 
 def credentials_disk(data: Path) -> system.HostDisk:
-    """Return the directory of the credentials; raises OperatorError if it is missing or another user's."""
+    """Return the identity store's directory; raises OperatorError if it is missing or belongs to another user."""
     directory = data / roles.AUTHENTICATION
     if not directory.is_dir():
         raise errors.NotFoundError(
@@ -377,7 +377,7 @@ def _unreadable(error: errors.Refusal) -> errors.OperatorError:
 
 
 def load_policy(path: Path, kind: PolicyKind) -> str:
-    """Return a policy as it is stored, and warn of what no request can match."""
+    """Read a policy and return it as compact JSON. Print a warning for each part that no request can match."""
     text, document = read_policy(path, kind)
     for problem in unmatched(document):
         print_message(f"warning: {path}: {problem}")
@@ -385,7 +385,7 @@ def load_policy(path: Path, kind: PolicyKind) -> str:
 
 
 def print_identity(identity: registers.Identity, *, as_json: bool) -> int:
-    """Print the ARN of a principal, or all about it as JSON."""
+    """Print a principal's ARN, or its full description as JSON."""
     if as_json:
         show_json(_report(identity))
     else:

@@ -1,4 +1,4 @@
-"""``keystead principal put`` and ``update``: replace all that is attached to a principal, or only some of it."""
+"""``keystead principal put``, which replaces all settings of a principal, and ``update``, which changes some."""
 
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
@@ -28,7 +28,7 @@ _EMPTY_FIELDS: Final[Mapping[str, Mapping[str, object]]] = MappingProxyType(
         "trust": {"trust": ""},
     }
 )
-"""What ``--remove`` changes in an identity."""
+"""The field values that each argument of ``--remove`` sets."""
 
 
 class PrincipalUpdate(msgspec.Struct, frozen=True, kw_only=True):
@@ -38,7 +38,7 @@ class PrincipalUpdate(msgspec.Struct, frozen=True, kw_only=True):
     added_policies: tuple[Path, ...] = ()
     boundary: Path | None = None
     tags: tuple[str, ...] = ()
-    """Each ``KEY=VALUE``."""
+    """Tags as ``KEY=VALUE``."""
     removed_tags: tuple[str, ...] = ()
     default_key: str | None = None
     trust: Path | None = None
@@ -47,9 +47,9 @@ class PrincipalUpdate(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def put_principal(data: Path, name: str, attachments: Attachments, *, as_json: bool, confirmed: bool = False) -> int:
-    """Create a principal, or replace its attachments, and print its ARN.
+    """Create a principal, or replace its settings, and print its ARN.
 
-    On a terminal, asks before it removes anything, unless that is ``confirmed``.
+    On a terminal, ask for confirmation before removing anything, unless ``confirmed`` is set.
     """
     options = PrincipalUpdate(
         policies=attachments.policies,
@@ -99,7 +99,7 @@ def update_principal(data: Path, name: str, options: PrincipalUpdate, *, as_json
 
 
 def list_removals(before: Identity, after: Identity) -> Iterator[str]:
-    """Describe what a change takes from a principal, with the values by which an operator can restore it."""
+    """Describe everything that a change removes from a principal, with the values needed to restore it."""
     kind = "service control policy" if before.kind == "root" else "policy"
     yield from (f"{kind} {name}: {text}" for name, text in before.inline.items() if text not in after.policies)
     yield from (f"managed policy: {arn}" for arn in before.managed if arn not in after.managed)
@@ -171,7 +171,7 @@ def _change_tags(identity: Identity, added: Mapping[str, str], removed: tuple[st
 
 
 def _resolve_trust_policy(policy: str, register: Register) -> str:
-    """Return a trust policy as it is stored; raises ForbiddenError."""
+    """Validate a trust policy and return it in its stored format; raises ForbiddenError."""
     try:
         return trust_policy(policy, registers.PrincipalNames(register))
     except errors.ServiceError as error:

@@ -1,4 +1,4 @@
-"""``keystead principal replace-keys`` and ``reinstate``: new keys for the register of users, or an older register."""
+"""``keystead principal replace-keys`` and ``reinstate``: replace sealing keys, or restore an older identity store."""
 
 from collections.abc import Collection
 from pathlib import Path
@@ -21,14 +21,14 @@ from keystead.services.authentication.trail import Witness
 
 
 class ReplacementReport(msgspec.Struct, frozen=True):
-    """``keystead principal replace-keys --json``."""
+    """The output of ``keystead principal replace-keys --json``."""
 
     replaced: list[str]
     sessions_ended: bool
 
 
 def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_json: bool) -> int:
-    """Replace the keys for these purposes, or all; raises OperatorError."""
+    """Replace the sealing keys for the chosen purposes, by default all; raises OperatorError."""
     with lock_credentials(data, "replace-keys") as credentials:
         is_first = not credentials.has_own_keys
         _require_own_keys(data, credentials)
@@ -50,7 +50,7 @@ def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_
 
 
 def reinstate_register(data: Path, source: Path, *, as_json: bool) -> int:
-    """Make the principals of another data directory, such as a restored backup, the newest; raises OperatorError."""
+    """Restore the principals from another data directory, such as a restored backup; raises OperatorError."""
     older = read_stored(source)
     disk = credentials_disk(data)
     with (
@@ -72,7 +72,7 @@ def reinstate_register(data: Path, source: Path, *, as_json: bool) -> int:
 
 
 def _require_own_keys(data: Path, credentials: SealedCredentials) -> None:
-    """Raise ForbiddenError if the register cannot have keys of its own yet."""
+    """Raise ForbiddenError if the format level does not yet let the identity store have its own sealing keys."""
     if not credentials.has_own_keys and format_level(HostDisk(data / DOMAIN)) < LEVEL:
         raise errors.ForbiddenError(
             "services of an earlier version could not read the register then",

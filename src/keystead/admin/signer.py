@@ -1,4 +1,4 @@
-"""``keystead signer``: makes an access key whose secret stays with its owner (``spec/signed-requests.md``)."""
+"""``keystead signer``: creates an access key whose secret stays with its owner (``spec/signed-requests.md``)."""
 
 from pathlib import Path
 
@@ -18,13 +18,13 @@ class SignerReport(ProcessCredentials, frozen=True, rename="pascal", kw_only=Tru
     """Output with ``--json``. AWS clients accept it from a ``credential_process``."""
 
     public_half: str
-    """What an operator registers."""
+    """The access key id and public key, for an operator to register."""
     signed_with: str
     """The value of ``keystead:SignedWith`` in key policies."""
 
 
 def make_signer(name: str, data: Path, *, as_json: bool) -> int:
-    """Print a new access key, and what the policy of its keys needs; register its public half if there is a name."""
+    """Print a new access key and the key policy condition for it. If ``name`` is given, register its public key."""
     made = new_access_key("AKIA", SystemRandomness())
     public = public_key_of(made.id, made.secret)
     half, digest = write_public_half(made.id, public), sha256(public).hex()

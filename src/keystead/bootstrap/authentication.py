@@ -1,4 +1,4 @@
-"""The recipe of the authentication service."""
+"""Entry point of the authentication service."""
 
 import asyncio
 import sys
@@ -41,18 +41,18 @@ from keystead.transport import connected_modules, session_keeper, unix
 from keystead.transport.register_key_client import RegisterClient
 
 _THREAD_SWITCH_SECONDS: Final = 0.0001
-"""How long the thread that signs proofs waits for the interpreter lock while a worker has it; by default 5 ms."""
+"""How long the proof-signing thread waits for a worker to release the interpreter lock. Python's default is 5 ms."""
 
 
 def serve(config: Path) -> int:
     """Run the authentication service until a signal stops it; raises OperatorError."""
-    hide_memory()  # also from those who read it after a mistake in the configuration
+    hide_memory()  # first, so that it also applies if loading the configuration fails
     configuration = other_hosts.load_role(config, role_configuration.AuthenticationConfiguration)
     count = cores.authentication_services(cores.chosen(configuration.cores))
     number = several.processes(count, "authentication", configuration.listen, configuration.monitoring)
     harden_process(strict=False)
     sys.setswitchinterval(_THREAD_SWITCH_SECONDS)
-    if number > 1:  # the first one alone obtains, changes and shares the register, which all of them read
+    if number > 1:  # only the first process obtains and shares the identity store; all processes read it
         joining.wait_for_register(system.HostDisk(Path(configuration.directory)))
     identity = configured.operator_identity(configuration.operator_key)
     domains = configured.pinned_domains(configuration.regions)
@@ -278,7 +278,7 @@ class _AuthenticationProcess:
 def _other_services(
     config: Path, identity: session_keeper.OperatorIdentity, domain: DomainDirectory
 ) -> joining.RegisterClients:
-    """Return the clients of the authentication services on other hosts, which the configuration may change."""
+    """Return clients for the authentication services of other hosts. The list follows the configuration file."""
 
     def addresses() -> list[str]:
         return other_hosts.load_role(config, role_configuration.AuthenticationConfiguration).others
@@ -290,6 +290,6 @@ def _other_services(
 
 
 def _witness(trail: IdentityTrail) -> Witness:
-    """Return who writes down that the service itself follows the domain."""
+    """Return an audit recorder for changes that the service itself makes because the domain has changed."""
     request_id = RequestIds(SystemRandomness()).make()
     return Witness(trail, act_of_host(request_id, roles.AUTHENTICATION, "follow-domain", trail.operator))

@@ -1,4 +1,4 @@
-"""The recipe of the identity service."""
+"""Entry point of the identity service."""
 
 from functools import partial
 from pathlib import Path
@@ -25,7 +25,7 @@ from keystead.transport.unix import UnixNetwork
 
 _LIMITS: Final = Limits(connections=1_024, body_bytes=decoding.LONGEST_BODY)
 _OPERATION: Final = "identity"
-"""In the metrics: this service does not read what its clients ask."""
+"""The operation label of all request metrics, because this service does not parse request bodies."""
 
 
 def serve(config: Path) -> int:
@@ -50,22 +50,22 @@ def serve(config: Path) -> int:
         application = Application(client, is_listed, clock, RequestIds(SystemRandomness()), configuration.names)
         server = Server(application, clock, None if certificate is None else certificate.context, _LIMITS, REJECTIONS)
 
-        async def monitoring_report() -> Report:
-            found = await application.health()
-            problem = "" if found.authentication else "no authentication service answers"
+        async def build_monitoring_report() -> Report:
+            health = await application.health()
+            problem = "" if health.authentication else "no authentication service answers"
             outcomes = application.outcomes.items()
             samples = [metrics.REQUESTS.sample(count, _OPERATION, outcome) for outcome, count in outcomes]
             samples += [*server.samples(), metrics.IDENTITY_NAMES.sample(len(configuration.names))]
             if certificate is not None:
                 samples.append(metrics.CERTIFICATE_EXPIRES.sample(certificate.expires()))
-            return Report(problem if found.listed else "the domain does not list this service", tuple(samples))
+            return Report(problem if health.listed else "the domain does not list this service", tuple(samples))
 
         lasting = [
             follow(domain, log.reporter("domain_directory_not_followed")),
             configured.follow_modules(
                 config,
                 role_configuration.IdentityConfiguration,
-                lambda found: client.use(found.authentication, found.remote_authentication),
+                lambda reloaded: client.use(reloaded.authentication, reloaded.remote_authentication),
                 log.reporter("configuration_not_followed"),
             ),
         ]
@@ -75,7 +75,7 @@ def serve(config: Path) -> int:
                 configured.follow_certificate(certificate, renewed, log.reporter("certificate_not_followed"))
             )
         reporting = watched(
-            monitoring_report,
+            build_monitoring_report,
             clock,
             configuration.monitoring,
             configuration.metrics_port,

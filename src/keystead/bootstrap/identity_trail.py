@@ -1,4 +1,4 @@
-"""Opens the audit trail of the authentication service, for the service itself and for commands of its host."""
+"""Opens the identity audit trail, for the authentication service and for commands that run on its host."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,15 +15,15 @@ from keystead.services.authentication.trail import ArchivedIdentityTrail, Identi
 
 
 def trail_folder(operator: OperatorId) -> str:
-    """Return the name of the folder with the trail that a service signs as this operator."""
+    """Return the name of the directory that holds the audit trail signed by this operator."""
     return f"{IDENTITY_TRAIL}{operator.hex()}"
 
 
 @contextmanager
 def opened_trail(directory: Path, key: OperatorKey, documents: Path) -> Iterator[IdentityTrail]:
-    """Return the trail in the directory of the service, whose operator key this is. Another key begins another one.
+    """Open the audit trail that belongs to this operator key, in the service's directory.
 
-    ``documents`` is the folder of the domain, which has the format level.
+    Each operator key has its own trail. The format level is read from ``domain_directory``.
     """
     folder = directory / trail_folder(operator_id(key.public))
     log = HostLog(folder)
@@ -36,6 +36,6 @@ def opened_trail(directory: Path, key: OperatorKey, documents: Path) -> Iterator
 
 
 def archived_trail(directory: Path, key: OperatorKey, documents: Path) -> ArchivedIdentityTrail:
-    """Return the same trail for the archiver; ``documents`` is the folder of the domain, which has the format level."""
+    """Return the archiver's view of the audit trail. The format level is read from ``domain_directory``."""
     folder, public = directory / trail_folder(operator_id(key.public)), HostDisk(documents, public=True)
     return ArchivedIdentityTrail(lambda: HostDisk(folder), HostLog(folder), key, lambda: format_level(public) >= LEVEL)

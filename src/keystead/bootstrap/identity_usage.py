@@ -1,4 +1,4 @@
-"""The parts of the authentication service that limit and record the use of identities."""
+"""Builds the components of the authentication service that enforce request quotas and track last uses."""
 
 from pathlib import Path
 
@@ -18,7 +18,7 @@ from keystead.services.authentication.last_use_store import DIRECTORY_NAME, Last
 def build_last_use_store(
     configuration: AuthenticationConfiguration, tracker: LastUseTracker, credentials: SealedCredentials, log: Log
 ) -> LastUseStore:
-    """Return the store for the last uses that this process tracks."""
+    """Return the store that persists when access keys and roles were last used."""
     documents = HostDisk(Path(configuration.regions[0].domain_directory), public=True)
     return LastUseStore(
         tracker,
@@ -30,7 +30,7 @@ def build_last_use_store(
 
 
 def build_limiter(configuration: AuthenticationConfiguration, clock: Clock) -> RequestLimiter:
-    """Return the limiter of requests to AWS STS and AWS IAM; raises UsageError."""
+    """Return the rate limiter for STS and IAM requests; raises UsageError for an invalid quota."""
     return RequestLimiter(compute_identity_rates(configuration.request_quotas), clock.monotonic)
 
 

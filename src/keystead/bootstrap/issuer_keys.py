@@ -1,4 +1,4 @@
-"""Has the fetcher get the keys of identity providers, for the authentication service."""
+"""Connects the authentication service to the fetcher, which downloads the public keys of identity providers."""
 
 import asyncio
 from collections.abc import Callable
@@ -28,9 +28,9 @@ async def follow_issuers(
     requests: IdentityRequests,
     report: Callable[[str], object],
 ) -> None:
-    """Keep fetched keys up to date until cancelled, if there is a fetcher at an ``address``.
+    """Refresh the keys of identity providers until cancelled. Do nothing if the fetcher's ``address`` is empty.
 
-    ``change`` locks the register. ``requests`` with a new key wait for it.
+    ``lock_store`` locks the identity store. Requests whose token names an unknown key wait for a refresh.
     """
     if not address:
         return

@@ -8,7 +8,7 @@ import uvloop
 
 
 async def run_on_own_thread(work: Callable[[], Coroutine[object, object, None]]) -> None:
-    """Return or raise when ``work`` does. Cancelling this call cancels it too."""
+    """Run ``work`` on a new thread until it returns or raises. Cancelling this call also cancels ``work``."""
     stop: Future[None] = Future()
     stop.set_running_or_notify_cancel()
 

@@ -1,1 +1,1 @@
-"""Identities: the register of root users, users and roles, and their sessions (ADR 0027)."""
+"""The identity store, which holds root users, IAM users and roles, and the rules for their sessions (ADR 0027)."""

@@ -1,6 +1,6 @@
-"""What of the register a change concerns, for the audit trail.
+"""Describes a change of the identity store for the audit trail.
 
-It is found by comparing the register before and after, so that no change can forget or conceal something.
+The description comes from comparing the store before and after, so no operation can omit or conceal part of a change.
 """
 
 from collections.abc import Iterator, Mapping
@@ -46,7 +46,7 @@ MEMBERS: Final[Mapping[type[Struct], Mapping[str, str]]] = MappingProxyType(
         },
     }
 )
-"""Members that are compared as a whole, with their names in the trail, which never change."""
+"""Fields that are compared as a whole, with their names in the audit trail. Those names must never change."""
 _MADE: Final = "created"
 _GONE: Final = "deleted"
 _SWITCHED: Final[Mapping[object, str]] = {True: "activated", False: "deactivated"}
@@ -56,7 +56,7 @@ _Parts = Mapping[str, Mapping[str, object]]
 
 
 def differences(before: StoredRegister, after: StoredRegister) -> Concerned:
-    """Return what differs between two registers. Names and ids only."""
+    """Describe how two versions of the identity store differ. The result contains only names, ids and times."""
     whole = _details(before, after) | _describe_ended_sessions(before, after)
     found: dict[str, Mapping[str, str]] = {REGISTER: whole} if whole else {}
     identities = find_splice(before.identities, after.identities)
@@ -67,7 +67,7 @@ def differences(before: StoredRegister, after: StoredRegister) -> Concerned:
 
 
 def _describe_ended_sessions(before: StoredRegister, after: StoredRegister) -> dict[str, str]:
-    """Return whose sessions a change ends, each with the time before which they began."""
+    """Return whose sessions a change revokes, each with the cutoff time."""
     if before.ended == after.ended:
         return {}
     known = set(before.ended)
@@ -80,7 +80,7 @@ def _describe_ended_sessions(before: StoredRegister, after: StoredRegister) -> d
 
 
 def _by_id(entries: tuple[T, ...]) -> dict[str, T]:
-    """Return entries by their unique ids, which stay when a user is renamed."""
+    """Return entries by unique id, which does not change when a user is renamed."""
     return {entry.unique_id: entry for entry in entries}
 
 
@@ -105,13 +105,13 @@ def _details(before: _Compared | None, after: _Compared) -> dict[str, str]:
 
 
 def _changed_members(before: Struct, after: Struct) -> str:
-    """Return the names of the members that differ."""
+    """Return the audit names of the fields that differ, separated by commas."""
     old, new = asdict(before), asdict(after)
     return ", ".join([word for name, word in MEMBERS[type(after)].items() if old[name] != new[name]])
 
 
 def _parts(entry: _Compared | None) -> _Parts:
-    """Return what an identity or the register has several of, by name or id."""
+    """Return the collections of an identity or of the store, such as access keys, with their items by name or id."""
     if isinstance(entry, StoredRegister):
         return {"issuers": {issuer.name: issuer for issuer in entry.issuers}}
     if not isinstance(entry, Identity):
@@ -124,7 +124,7 @@ def _parts(entry: _Compared | None) -> _Parts:
 
 
 def _fates(before: Mapping[str, object], after: Mapping[str, object]) -> Iterator[str]:
-    """Yield what became of each part."""
+    """Yield a description of each item that was created, changed or deleted."""
     for name in {**before, **after}:
         if name not in after:
             yield f"{name} {_GONE}"

@@ -1,4 +1,4 @@
-"""Splits identities, managed policies and issuers into the fields that a history names and a merge compares."""
+"""Splits identities, managed policies and issuers into fields, the unit of change in histories and merges."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, TypeAlias
@@ -15,12 +15,12 @@ from keystead.identifiers import OperatorId
 
 Entry: TypeAlias = Identity | ManagedPolicy | Issuer
 Fields: TypeAlias = dict[tuple[str, str], Any]
-"""Values by field and item. The item is empty for a field that is compared as a whole."""
+"""Values by field name and item name. The item name is empty for a field that is compared as a whole."""
 _ISSUER_PREFIX: Final = "issuer:"
 
 
 def index_entries(stored: StoredRegister) -> dict[str, Entry]:
-    """Return all identities, managed policies and issuers by their ids in a history."""
+    """Return all identities, managed policies and issuers by the ids that a history uses for them."""
     return {
         **{identity.unique_id: identity for identity in stored.identities},
         **{policy.unique_id: policy for policy in stored.policies},
@@ -40,7 +40,7 @@ def split_entry(entry: Entry) -> Fields:
         collections["tags"] = whole.pop("tags")
         collections["keys"] = {key.id: key for key in whole.pop("keys")}
         collections["managed"] = {arn: arn for arn in whole.pop("managed")}
-        if entry.kind == "root":  # an account without any policy is unrestricted, so they count together
+        if entry.kind == "root":  # an account without any policy is unrestricted, so they form one field
             whole["policies"] = entry.policies
         else:
             collections["inline"] = entry.inline
@@ -66,7 +66,7 @@ def assemble_entry(template: Entry, fields: Fields) -> Entry:
 
 
 def record_version(before: StoredRegister, after: StoredRegister, writer: OperatorId, now: int) -> StoredRegister:
-    """Return ``after`` with the history of ``before`` and a version for the change between them."""
+    """Return ``after`` with the history of ``before``, extended by a version that lists the changed fields."""
     identities = find_splice(before.identities, after.identities)
     policies = find_splice(before.policies, after.policies)
     changed = _find_changed_fields(

@@ -1,7 +1,7 @@
-"""The predecessors of a version of the identity store, and what each one changed (``spec/register.md``, section 6).
+"""Version history of the identity store (``spec/register.md``, section 6).
 
-Two hosts can continue from the same version if the database loses a commit. Comparing their histories shows such a
-fork, and which side changed what.
+Two hosts can continue from the same version if the database loses a commit. Comparing their histories reveals such a
+fork, and shows which side changed each field.
 """
 
 from collections.abc import Iterable
@@ -15,10 +15,10 @@ from keystead.identifiers import OperatorId
 HISTORY_LEVEL: Final = 4
 """Format level from which the identity store has a history."""
 MAX_HISTORY_ITEMS: Final = 1_000
-"""Limit for the versions in a history and their changed fields, together."""
+"""Maximum number of versions plus changed fields in a history."""
 
 FieldPath: TypeAlias = tuple[str, str, str]
-"""Id of an entry, name of a field, and item in that field. Without a field, the entry was created or deleted."""
+"""Entry id, field name and item name. An empty field name means that the entry was created or deleted."""
 
 
 class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -34,7 +34,7 @@ class History(msgspec.Struct, frozen=True, array_like=True):
     """A version of the identity store and all of its predecessors."""
 
     versions: tuple[Version, ...] = ()
-    """The recent ones, sorted by time and writer."""
+    """The recent versions, sorted by time and writer."""
     compacted: tuple[tuple[OperatorIdField, Milliseconds], ...] = ()
     """For each writer, the time of its latest version that is no longer listed."""
 

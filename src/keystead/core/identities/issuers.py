@@ -1,7 +1,7 @@
-"""OpenID Connect issuers, whose tokens show who asks for a role (``spec/web-identity.md``).
+"""OpenID Connect issuers, whose tokens identify callers of AssumeRoleWithWebIdentity (``spec/web-identity.md``).
 
-An issuer is known by its keys. Its URL alone says nothing: every Kubernetes cluster may call itself
-``https://kubernetes.default.svc.cluster.local``. So each has a name of its own, by which trust policies know it.
+An issuer is identified by its keys. Its URL is not unique: every Kubernetes cluster may call itself
+``https://kubernetes.default.svc.cluster.local``. So each issuer has its own name, which trust policies refer to.
 """
 
 import json
@@ -18,13 +18,13 @@ from keystead.primitives.web_keys import load_web_key
 
 MOST_ISSUERS: Final = 100
 MOST_KEYS: Final = 100
-"""Limit for the keys of an issuer, as in AWS IAM."""
+"""The same limit as in AWS IAM."""
 MOST_AUDIENCES: Final = 100
 _LONGEST: Final = 255
 NAME: Final = re.compile(r"[A-Za-z0-9.-]{1,200}(?::[0-9]{1,5})?(?:/[A-Za-z0-9._~/-]{0,255})?")
-"""Of an issuer: normally its URL without ``https://``."""
+"""An issuer's name is normally its URL without ``https://``."""
 _RESERVED: Final = frozenset({"aws", "iam", "sts"})
-"""Begin condition keys, as names of issuers do. Claims would pass for the address of the client, or for a tag."""
+"""Prefixes of built-in condition keys. With such a name, an issuer's claims could pose as a source IP or a tag."""
 _HTTPS: Final = "https://"
 _CLAIM: Final = re.compile(r"[A-Za-z0-9_./-]{1,128}")
 SUBJECT: Final = "sub"
@@ -34,29 +34,29 @@ class IssuerKey(msgspec.Struct, frozen=True, array_like=True):
     """A public key of an issuer."""
 
     id: str
-    """By which tokens name it; may be empty."""
+    """The ``kid`` by which tokens refer to the key; may be empty."""
     algorithm: str
-    """The only one that it verifies, such as ``RS256``."""
+    """The only signature algorithm that this key may be used with, such as ``RS256``."""
     public: bytes
-    """SubjectPublicKeyInfo."""
+    """The public key as SubjectPublicKeyInfo."""
 
 
 class Issuer(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
-    """An issuer that operators have registered."""
+    """An OpenID Connect issuer that an operator has registered."""
 
     name: str
     url: str
     """The claim ``iss`` of its tokens."""
     audiences: tuple[str, ...]
-    """Values of the claim ``aud``, one of which a token must have."""
+    """Accepted values of the claim ``aud``. A token must have at least one of them."""
     keys: tuple[IssuerKey, ...]
     subject: str = SUBJECT
-    """The claim that says who the token is about."""
+    """The name of the claim that identifies the token's subject."""
     is_fetched: bool = False
-    """Whether its keys are fetched from its URL, and not those that an operator gave."""
+    """Whether the keys are fetched from the issuer's URL rather than supplied by an operator."""
 
     def arn(self, account: str) -> str:
-        """Return the ARN by which trust policies of an account name it."""
+        """Return the ARN by which trust policies of this account refer to the issuer."""
         return f"arn:{PARTITION}:iam::{account}:oidc-provider/{self.name}"
 
 
@@ -65,7 +65,7 @@ Issuers: TypeAlias = tuple[Issuer, ...]
 
 
 def strict_json(content: str | bytes) -> object:
-    """Return a JSON value; raises FormatError for any other text, duplicate member names and invalid Unicode."""
+    """Parse JSON; raises FormatError for invalid JSON, duplicate member names and invalid Unicode."""
     try:
         value = _decoder.decode(content if isinstance(content, str) else content.decode())
         # JSON can escape a lone surrogate, which could then be neither stored, logged nor put into a response.
@@ -90,10 +90,10 @@ _decoder: Final = json.JSONDecoder(object_pairs_hook=_members, parse_constant=_n
 
 
 def read_key_set(content: bytes) -> tuple[IssuerKey, ...]:
-    """Return the keys for signatures in a JSON Web Key Set (RFC 7517, section 5).
+    """Return the signature keys in a JSON Web Key Set (RFC 7517, section 5).
 
-    Those for encryption, and keys that cannot be used here, are left out. Raises FormatError if none is left, and for a
-    secret key, which must not be in such a set.
+    Encryption keys and unsupported keys are skipped. Raises FormatError if no key remains, or if the set contains a
+    private or symmetric key.
     """
     document = strict_json(content)
     listed = document.get("keys") if isinstance(document, dict) else None
@@ -123,7 +123,7 @@ def _read_key(members: dict[str, Any]) -> IssuerKey:
 
 
 def check_issuer(issuer: Issuer) -> None:
-    """Raise UsageError unless the name, the URL, the audiences and the claim of the subject are usable."""
+    """Raise UsageError unless the name, URL, audiences and subject claim are valid."""
     if NAME.fullmatch(issuer.name) is None or issuer.name.lower() in _RESERVED:
         raise UsageError(
             f"{issuer.name!r} cannot be the name of an issuer", "write its URL without https://, or a name of your own"
@@ -144,7 +144,7 @@ def check_issuer(issuer: Issuer) -> None:
 def put_issuer(issuers: Issuers, issuer: Issuer) -> Issuers:
     """Add or replace an issuer; raises UsageError, ForbiddenError.
 
-    If its keys are fetched from where they came from before, it keeps them until then.
+    An issuer whose keys are fetched from the same URL as before keeps its keys until the next fetch.
     """
     check_issuer(issuer)
     others = [one for one in issuers if one.name != issuer.name]
@@ -162,7 +162,7 @@ def put_issuer(issuers: Issuers, issuer: Issuer) -> Issuers:
 
 
 def _have_same_keys(one: Issuer, other: Issuer) -> bool:
-    """Whether two issuers of one URL have a key in common, under whatever id: tokens need not name one."""
+    """Whether two issuers with the same URL share a key. Key ids are ignored, because tokens may omit them."""
     shared = {key.public for key in one.keys} & {key.public for key in other.keys}
     return bool(shared) or (one.is_fetched and other.is_fetched)
 
@@ -173,7 +173,7 @@ def with_fetched_keys(issuers: Issuers, url: str, keys: tuple[IssuerKey, ...]) -
 
 
 def remove_issuer(issuers: Issuers, name: str) -> Issuers:
-    """Remove an issuer. Sessions that its tokens led to end."""
+    """Remove an issuer, which invalidates the sessions obtained with its tokens; raises NotFoundError."""
     if all(one.name != name for one in issuers):
         raise NotFoundError(f"there is no issuer {name}", "see keystead principal issuer list")
     return _sorted(one for one in issuers if one.name != name)

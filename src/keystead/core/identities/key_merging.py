@@ -13,7 +13,7 @@ _KEY_BYTES: Final = 32
 
 
 def derive_merged_key(first: bytes, second: bytes) -> bytearray:
-    """Return a key that every host computes alike, and that a host which knows only one of the two cannot compute."""
+    """Derive a key from two others. All hosts get the same result, and it cannot be computed from only one key."""
     merged = bytearray(_KEY_BYTES)
     derive(b"".join(sorted((first, second))), Label.MERGED_KEY, b"", merged)
     return merged
@@ -29,7 +29,7 @@ def merge_data_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
 
 
 def merge_session_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
-    """Return the keys of sessions without those that either side dropped, which may have been to end all sessions."""
+    """Merge the session keys. A key that either side dropped stays dropped, since that may revoke all sessions."""
     shared = _collect_ids(first) & _collect_ids(second)
     keys = _unite(first, second)
     if _is_ahead(first, second) or _is_ahead(second, first):
@@ -39,7 +39,7 @@ def merge_session_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
 
 
 def _is_ahead(keys: SealingKeys, other: SealingKeys) -> bool:
-    """Whether ``keys`` has the newest key of ``other``, so that its own newest one is the same or replaced it."""
+    """Whether ``keys`` contains the newest key of ``other``, and so is equal to it or a successor."""
     return (other[0].generation, other[0].secret) in _collect_ids(keys)
 
 
@@ -48,7 +48,7 @@ def _collect_ids(keys: Iterable[SealingKey]) -> set[tuple[int, bytes]]:
 
 
 def _unite(first: SealingKeys, second: SealingKeys) -> SealingKeys:
-    """Return each key once, newest first. A key that either side closed is closed."""
+    """Return the keys of both sides once each, newest first. A key that either side retired stays retired."""
     united: dict[tuple[int, bytes], SealingKey] = {}
     for key in (*first, *second):
         known = united.get((key.generation, key.secret), key)

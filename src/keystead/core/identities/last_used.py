@@ -11,33 +11,33 @@ from keystead.core.identities.session import StsSession
 FORMAT_LEVEL: Final = 4
 """The format level from which last uses are stored."""
 RESOLUTION_MS: Final = 3_600_000
-"""A use is recorded only if the recorded one is at least this old."""
+"""A new use is recorded only if the previous one is at least this old."""
 _Name: TypeAlias = Annotated[str, msgspec.Meta(pattern=r"\A[!-~]{1,128}\Z")]
 
 
 class LastUse(msgspec.Struct, frozen=True, array_like=True, gc=False, order=True):
-    """An authenticated request. Later ones compare as greater."""
+    """Time, service and region of an authenticated request. Later requests compare as greater."""
 
     time: Annotated[int, msgspec.Meta(ge=0, lt=2**47)]
-    """Milliseconds since the Unix epoch, within the years that a response can show."""
+    """Milliseconds since the Unix epoch, limited to the years that a response can represent."""
     service: _Name
-    """Such as ``kms``."""
+    """The AWS service name, such as ``kms``."""
     region: _Name
 
 
 LastUses: TypeAlias = Mapping[str, LastUse]
-"""By access key id, or by the unique id of a role."""
+"""Last uses by access key id, or by the unique id of a role."""
 _Stored: TypeAlias = tuple[Literal[1], dict[_Name, LastUse]]
 _CODEC: Final[StrictCodec[_Stored]] = StrictCodec(_Stored, "last uses of access keys")
 
 
 def encode_last_uses(uses: LastUses) -> bytes:
-    """Return the stored form."""
+    """Encode last uses for storage."""
     return _CODEC.encode((1, dict(sorted(uses.items()))))
 
 
 def decode_last_uses(content: bytes) -> LastUses:
-    """Return the uses in a stored form; raises FormatError."""
+    """Decode stored last uses; raises FormatError."""
     return _CODEC.decode(content)[1]
 
 
@@ -51,10 +51,10 @@ def merge_last_uses(first: LastUses, second: LastUses, existing: Container[str])
 
 
 class LastUseTracker:
-    """The last uses that one process knows. One thread records them; others may change single entries of ``uses``."""
+    """The last uses known to one process. One thread records them; others may change single entries of ``uses``."""
 
     def __init__(self) -> None:
-        """Start without any."""
+        """Start with no recorded uses."""
         self.uses: dict[str, LastUse] = {}
 
     def record(self, access_key_id: str, session: StsSession | None, service: str, region: str, now: int) -> None:

@@ -1,4 +1,4 @@
-"""Managed policies: policies of an account that several identities can have, in versions."""
+"""Managed policies: versioned policies that can be attached to several identities of an account."""
 
 from collections.abc import Iterable, Mapping
 from typing import Annotated, Final
@@ -13,7 +13,7 @@ from keystead.identifiers import AccountId
 
 VersionNumber = Annotated[int, Meta(ge=1)]
 _NOTHING: Final = '{"Statement":{"Effect":"Deny","Action":"*","Resource":"*"}}'
-"""Stands for a policy that should be there and is not: it could have denied anything."""
+"""Substitute for an attached policy that is missing, which could have denied anything."""
 
 
 class PolicyVersion(msgspec.Struct, frozen=True, array_like=True):
@@ -26,7 +26,7 @@ class PolicyVersion(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ManagedPolicy(msgspec.Struct, frozen=True, array_like=True):
-    """A policy with a name of its own. Whoever has it attached has its default version."""
+    """A standalone policy. Its default version applies to the identities that it is attached to."""
 
     arn: str
     unique_id: str
@@ -34,37 +34,37 @@ class ManagedPolicy(msgspec.Struct, frozen=True, array_like=True):
     versions: tuple[PolicyVersion, ...]
     """Oldest first."""
     default: VersionNumber
-    """Number of the version that is in force."""
+    """Number of the version that is in effect."""
     newest: VersionNumber
-    """Number of the newest version that there ever was: numbers are not reused."""
+    """The highest version number ever assigned. Numbers are not reused."""
     created: Milliseconds = 0
     description: str = ""
     tags: Mapping[str, str] = {}
 
     @property
     def account(self) -> AccountId:
-        """The account that it belongs to."""
+        """The account that owns the policy."""
         return AccountId(self.arn.split(":")[4])
 
     @property
     def text(self) -> str:
-        """The text that is in force."""
+        """The document of the default version."""
         return next(version.text for version in self.versions if version.number == self.default)
 
 
 def effective(identities: Register, policies: Iterable[ManagedPolicy]) -> Register:
-    """Return identities as proofs describe them: all their policies as texts, whoever manages them."""
+    """Return the identities as proofs describe them, with each managed policy replaced by its document."""
     texts = texts_in_force(policies)
     return tuple([resolved(identity, texts) for identity in identities])
 
 
 def texts_in_force(policies: Iterable[ManagedPolicy]) -> dict[str, str]:
-    """Return the texts of managed policies by ARN."""
+    """Return the document of each managed policy's default version, by ARN."""
     return {policy.arn: policy.text for policy in policies}
 
 
 def resolved(identity: Identity, texts: Mapping[str, str]) -> Identity:
-    """Return an identity with the texts of its managed policies after its own, and that of its boundary."""
+    """Return the identity with documents in place of policy ARNs. Managed policies follow the inline ones."""
     if not identity.managed and not identity.has_managed_boundary:
         return identity
     boundary = texts.get(identity.boundary, _NOTHING) if identity.has_managed_boundary else identity.boundary

@@ -1,7 +1,7 @@
-"""Decides what to do with another host's identity store, and merges forks (``spec/register.md``, section 6).
+"""Compares this host's identity store with another host's, and merges forks (``spec/register.md``, section 6).
 
-A field that only one side of a fork changed gets that side's value. If both may have changed it, the result is the more
-restrictive one, so every revocation survives. The result does not depend on which host computes it.
+A field that only one side of a fork changed gets that side's value. If both sides may have changed it, the more
+restrictive value wins, so every revocation survives. All hosts compute the same result.
 """
 
 from collections.abc import Iterable, Mapping
@@ -22,20 +22,20 @@ from keystead.core.identities.sealing_keys import StoredRegister
 from keystead.core.identities.session_ends import EndedSessions
 
 _ISSUER_TRUST_FIELDS: Final = frozenset({"url", "subject", "is_fetched"})
-"""Fields of an issuer that decide whose tokens count, and of which no value is more restrictive than another."""
+"""Issuer fields that determine which tokens are accepted, and whose values cannot be ranked by restrictiveness."""
 _MAX_POLICY_NAME_CHARACTERS: Final = 128
 _NO_EFFECT: Final = '{"Statement":{"Effect":"Deny","NotAction":"*","Resource":"*"}}'
 """A policy that neither allows nor denies anything."""
 
 
 class Reconciliation(Enum):
-    """What a host does with another version of the identity store."""
+    """The action to take on receiving another version of the identity store."""
 
     KEEP = auto()
     ADOPT = auto()
     MERGE = auto()
     EITHER = auto()
-    """Both have the same changes and the same generation."""
+    """Both versions have the same changes and the same generation."""
 
 
 class MergeResult(NamedTuple):
@@ -43,17 +43,17 @@ class MergeResult(NamedTuple):
 
     stored: StoredRegister
     conflicts: tuple[str, ...]
-    """ARNs and names of issuers for which a change of either side may be lost."""
+    """ARNs and issuer names for which one side's change may have been lost."""
 
 
 def choose_reconciliation(
     own: StoredRegister, own_generation: int, other: StoredRegister, other_generation: int
 ) -> Reconciliation:
-    """Compare this host's identity store with another one."""
+    """Decide whether to keep this host's identity store, adopt the other one, or merge both."""
     if own.history is not None and other.history is not None:
         has_other, is_in_other = includes(own.history, other.history), includes(other.history, own.history)
     else:
-        # Only generations can be compared, and that a history never disappears.
+        # Without two histories, only the generations can be compared. A store never loses its history.
         has_other = other.history is None and (own_generation > other_generation or own == other)
         is_in_other = own.history is None and (other_generation > own_generation or own == other)
     if is_in_other and other_generation > own_generation:
@@ -71,7 +71,7 @@ def merge_stores(first: StoredRegister, second: StoredRegister) -> MergeResult:
     policies = merger.merge_policies_by_arn([entry for entry in entries if isinstance(entry, ManagedPolicy)])
     identities = merger.select_identities([entry for entry in entries if isinstance(entry, Identity)])
     ended = dict(sorted([astuple(entry) for entry in (*first.ended, *second.ended)]))
-    # The lower generation keeps former keys of buckets for longer.
+    # The lower generation wins, because it retains old bucket keys for longer.
     storage = {entry.operator: entry for entry in sorted((*first.storage, *second.storage), key=astuple, reverse=True)}
     trail = {end.operator: end for end in sorted((*first.trail, *second.trail), key=astuple)}
     has_history = first.history is not None or second.history is not None
@@ -92,8 +92,6 @@ def merge_stores(first: StoredRegister, second: StoredRegister) -> MergeResult:
 
 
 class _Side(NamedTuple):
-    """One side of a fork."""
-
     entries: Mapping[str, Entry]
     changed: ChangedFields
     policy_texts: Mapping[str, str]
@@ -141,7 +139,7 @@ class _EntryMerger:
         return by_arn
 
     def select_identities(self, identities: list[Identity]) -> list[Identity]:
-        """Return the identities without second uses of a name, and without those that lost their account's policies."""
+        """Drop identities with a duplicate name, and those whose account lost its service control policies."""
         surviving = {identity.unique_id for identity in identities}
         unguarded_accounts = {
             entry.account
@@ -158,7 +156,7 @@ class _EntryMerger:
         return [identity for identity in identities if identity.unique_id in kept]
 
     def keep_denials(self, identity: Identity, policies: Mapping[str, ManagedPolicy]) -> Identity:
-        """Return an identity without attachments that are in doubt, and with their Deny statements inline."""
+        """Detach managed policies whose attachment is in doubt, and keep their Deny statements as inline policies."""
         denials: dict[str, str] = {}
         for side in (self._first, self._second):
             before = side.entries.get(identity.unique_id)
@@ -177,7 +175,7 @@ class _EntryMerger:
         return replace(identity, policies=tuple(inline.values()), policy_names=tuple(inline), managed=managed)
 
     def _find_author(self, entry_id: str, field: str, item: str) -> _Side | None:
-        """Return the side that alone changed a field; None if that is unknown."""
+        """Return the only side that changed a field; None if that cannot be determined."""
         authors = [side for side in (self._first, self._second) if (entry_id, field, item) in side.changed]
         return authors[0] if len(authors) == 1 else None
 

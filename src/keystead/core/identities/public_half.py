@@ -1,4 +1,4 @@
-"""The public half of an asymmetric access key, as its owner gives it to an operator (``spec/signed-requests.md``)."""
+"""The text format in which a signer's public key is passed to an operator (``spec/signed-requests.md``)."""
 
 import re
 from binascii import a2b_base64, b2a_base64
@@ -11,12 +11,12 @@ _ID: Final = re.compile(r"AKIA[A-Z2-7]{16}")
 
 
 def write_public_half(access_key_id: str, public: bytes) -> str:
-    """Return the text for a public key."""
+    """Return the access key id and the Base64 public key, separated by a colon."""
     return f"{access_key_id}:{b2a_base64(public, newline=False).decode()}"
 
 
 def read_public_half(text: str) -> tuple[str, bytes]:
-    """Return id and public key; raises UsageError for any other text."""
+    """Return the access key id and the public key; raises UsageError if the string is malformed."""
     access_key_id, _, encoded = text.partition(":")
     try:
         public = a2b_base64(encoded, strict_mode=True)

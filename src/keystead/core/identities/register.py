@@ -1,7 +1,7 @@
-"""The register of identities: root users, users and roles, with their policies, tags and access keys.
+"""Root users, IAM users and roles, with their policies, tags and access keys.
 
-A tuple that begins with the installation's own root user. Functions return the changed register, and raise
-OperatorError for invalid changes.
+``Identities`` is a tuple that begins with the installation's own root user. The functions return an updated tuple, and
+raise OperatorError for an invalid change.
 """
 
 from collections.abc import Iterable, Mapping
@@ -18,18 +18,16 @@ from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageErr
 from keystead.identifiers import PARTITION, AccountId, is_alias_name, is_key_id, parse_arn
 
 MOST_KEYS: Final = 2
-"""Access keys per identity: the current one and its successor."""
+"""Each identity can have a current access key and its replacement."""
 MOST_TAGS: Final = 50
 TAG_KEY: Final = 128
 TAG_VALUE: Final = 256
 POLICIES_SIZE: Final = 32_768
-"""Maximum bytes of an identity's policies, which are part of the proof of each of its requests."""
+"""Limit for all policies of one identity, which are included in the proof of each of its requests."""
 SESSION_SECONDS: Final = 3_600
-"""How long a session of a role lasts at most, unless the role says otherwise."""
+"""The default MaxSessionDuration of a role, which is also the lowest allowed value."""
 _LONGEST: Final = 43_200
-"""Seconds up to which a role may say so."""
 _KINDS: Final = {"root": "", "user": "AIDA", "role": "AROA"}
-"""Kinds of identities, with the prefix of their unique ids."""
 _STS: Final = f"arn:{PARTITION}:sts::"
 _FEDERATED_USER: Final = ":federated-user"
 _NamePair: TypeAlias = tuple[str, str]
@@ -47,14 +45,14 @@ class AccessKey(msgspec.Struct, frozen=True, array_like=True):
 
 
 class LongTermKey(AccessKey, frozen=True, array_like=True):
-    """An access key that an identity has until somebody deletes it."""
+    """An access key that stays valid until it is deactivated or deleted."""
 
     created: Milliseconds = 0
-    """0 for one that an earlier version made."""
+    """0 if an earlier version of Keystead created the key."""
     active: bool = True
-    """An inactive one authenticates nobody."""
+    """Requests signed with an inactive key are rejected."""
     public: bytes = b""
-    """The public key of an asymmetric one, whose secret is with its owner alone; else empty."""
+    """The public key of an asymmetric access key, whose secret only its owner has; otherwise empty."""
 
 
 class Identity(msgspec.Struct, frozen=True, array_like=True):
@@ -66,22 +64,22 @@ class Identity(msgspec.Struct, frozen=True, array_like=True):
     policies: tuple[str, ...] = ()
     """Identity policies as compact JSON; for a root user the service control policies of the account."""
     boundary: str = ""
-    """The permissions boundary as JSON, the ARN of the managed policy that is it, or an empty text."""
+    """The permissions boundary: a JSON document, the ARN of a managed policy, or an empty string."""
     tags: Mapping[str, str] = {}
     keys: tuple[LongTermKey, ...] = ()
     default_key: str = ""
-    """The key for Keystead's own operations that name none; for a root user that of the whole account."""
+    """The KMS key for Keystead's own operations if they name none. A root user's applies to the whole account."""
     trust: str = ""
-    """A role's trust policy as compact JSON, with unique ids instead of ARNs. Without one nobody may assume it."""
+    """A role's trust policy as compact JSON, with unique ids instead of ARNs. If empty, the role cannot be assumed."""
     longest: int = SESSION_SECONDS
-    """Maximum seconds of a session that somebody obtains by assuming the role."""
+    """The role's MaxSessionDuration in seconds."""
     description: str = ""
     created: Milliseconds = 0
-    """0 for one that an earlier version registered."""
+    """0 if an earlier version of Keystead created the identity."""
     policy_names: tuple[str, ...] = ()
-    """Names of ``policies``, in their order. Those after the last one are called ``policy-1`` and so on by place."""
+    """The names of ``policies``, in order. Further policies are named by position: ``policy-1`` and so on."""
     managed: tuple[str, ...] = ()
-    """ARNs of the managed policies that are attached, in this order."""
+    """The ARNs of the attached managed policies, in order of attachment."""
 
     @property
     def account(self) -> AccountId:
@@ -95,24 +93,24 @@ class Identity(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def inline(self) -> dict[str, str]:
-        """The texts of its own policies, by name."""
+        """The inline policy documents, by name."""
         unnamed = range(len(self.policy_names) + 1, len(self.policies) + 1)
         names = (*self.policy_names, *[f"policy-{place}" for place in unnamed])
         return dict(zip(names, self.policies, strict=True))
 
     @property
     def has_managed_boundary(self) -> bool:
-        """Whether a managed policy is the permissions boundary, and not a text of its own."""
+        """Whether the permissions boundary is a managed policy rather than an inline document."""
         return self.boundary.startswith("arn:")
 
     @property
     def policies_size(self) -> int:
-        """Bytes of all its policies, if it has no managed ones."""
+        """The size of the inline policies and the boundary. Resolve managed policies first to include them."""
         return sum(len(policy.encode()) for policy in (*self.policies, self.boundary))
 
     @property
     def name(self) -> tuple[str, str, str]:
-        """Account, kind and name without path. Unique, because session ARNs of roles have no path."""
+        """Account, kind and name without the path. This must be unique, because role session ARNs omit the path."""
         _, _, _, _, account, resource = self.arn.split(":", 5)
         return account, resource.partition("/")[0], self.arn.rpartition("/")[2]
 
@@ -139,7 +137,7 @@ def find_identity(register: Register, name: str) -> Identity:
 
 
 def put_identity(register: Register, identity: Identity) -> Register:
-    """Add or replace an identity. An existing one keeps its unique id, access keys and time of creation."""
+    """Add or replace an identity. An existing one keeps its unique id, access keys and creation time."""
     _check(identity)
     for before in register:
         if before.arn == identity.arn:
@@ -151,9 +149,9 @@ def put_identity(register: Register, identity: Identity) -> Register:
 
 
 def add_access_key(register: Register, arn: str, key: AccessKey, created: int = 0, public: bytes = b"") -> Register:
-    """Add an access key to an identity; ``created`` is 0 if the time does not matter.
+    """Add an access key to an identity; ``created`` may be 0 if the creation time is irrelevant.
 
-    ``public`` is the public key of an asymmetric one. Its id is not ours, and so may be taken.
+    ``public`` is the public key of an asymmetric access key. Its owner chose the id, so the id may already be in use.
     """
     identity = find_identity(register, arn)
     if identity.kind == "role":
@@ -191,7 +189,7 @@ def remove_identity(register: Register, name: str) -> Register:
 
 
 def account_policies(register: Register) -> dict[AccountId, tuple[str, ...]]:
-    """Return the service control policies by account: those of its root user."""
+    """Return the service control policies of each account, which are stored with its root user."""
     return {identity.account: identity.policies for identity in register if identity.kind == "root"}
 
 
@@ -246,10 +244,10 @@ def _replaced(register: Register, identity: Identity) -> Register:
 
 
 class PrincipalNames:
-    """Maps all names of registered principals: ARNs, which can be reused, and unique ids, which cannot."""
+    """Translates between the ARNs of principals, which can be reused, and their unique ids, which cannot."""
 
     def __init__(self, register: Register) -> None:
-        """Index the register."""
+        """Index these identities."""
         everything = Splice(0, (), register)
         self._names = everything.apply_to_dict({}, _list_names)
         self._prefixes = everything.apply_to_dict({}, _list_session_prefixes)
@@ -265,7 +263,7 @@ class PrincipalNames:
         return names
 
     def existing(self, named: Iterable[str]) -> dict[str, str]:
-        """Return the unique id of each principal that exists, by ARN.
+        """Return the unique id of each named principal that exists, by ARN.
 
         Accounts and federated users have only one name, which is never reused.
         """

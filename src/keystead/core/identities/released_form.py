@@ -1,4 +1,4 @@
-"""The register as versions 0.1 and 0.2 read it, without what came later (``spec/register.md``, section 2)."""
+"""The format of the identity store that versions 0.1 and 0.2 can read (``spec/register.md``, section 2)."""
 
 from typing import Final
 
@@ -10,14 +10,14 @@ from keystead.core.identities.sealing_keys import StoredRegister
 from keystead.errors import NeedsHigherLevel
 
 _FIELDS: Final = 7
-"""Fields of an identity in that form."""
+"""Number of fields that an identity has in the legacy format."""
 _LATER: Final = astuple(Identity("", ""))[_FIELDS:]
 
 
 def released_form(stored: StoredRegister) -> bytes:
-    """Return the encoded identities; raises NeedsHigherLevel if one has what those versions would ignore.
+    """Encode the identities; raises NeedsHigherLevel if the store uses a feature that those versions would ignore.
 
-    Only times of creation are left out: they permit and forbid nothing.
+    Only creation times are dropped silently, because they do not affect permissions.
     """
     if stored.policies or stored.ended or stored.issuers or not all(map(_is_released, stored.identities)):
         raise NeedsHigherLevel(

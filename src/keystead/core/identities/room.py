@@ -1,7 +1,7 @@
-"""How much of the register accounts may fill by AWS IAM.
+"""Size quotas for changes of the identity store through IAM.
 
-Hosts hand each other the register in one message. One that is too long for that would keep from them every later
-change, also that an access key was revoked.
+Hosts send each other the whole store in one message. If it were too large for that, no later change would reach the
+other hosts, including the revocation of an access key.
 """
 
 from typing import Final
@@ -15,15 +15,16 @@ from keystead.errors import ServiceError
 from keystead.identifiers import AccountId
 
 OF_ACCOUNT: Final = 4 * 1024 * 1024
-"""Bytes of all users, roles and managed policies of one account."""
+"""Total size of one account's users, roles and managed policies."""
 OF_ALL: Final = 12 * 1024 * 1024
-"""Bytes of the whole register. What a message has beyond that is left to the host's commands."""
+"""Size of the whole store. The remaining capacity of a message is reserved for ``keystead principal``."""
 
 
 def require_room(index: StoreIndex, before: StoredRegister, after: StoredRegister, account: AccountId) -> None:
-    """Raise ServiceError LimitExceeded if an account's change makes the register longer than it may be.
+    """Raise ServiceError LimitExceeded if an account's change takes the identity store over a size quota.
 
-    What takes no further room is always possible: to delete something, or to make an access key inactive.
+    ``index`` belongs to ``before``. A change that does not grow the store, such as a deletion or the deactivation of an
+    access key, is always allowed.
     """
     sizes = index.compute_account_bytes(before, after)
     size = sizes.get(account, 0)

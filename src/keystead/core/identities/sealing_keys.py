@@ -1,7 +1,7 @@
-"""What the sealed register has besides identities: its own keys, and who may know them (``spec/register.md``).
+"""The identity store, and the life cycle of the sealing keys that it contains (``spec/register.md``).
 
-The keys of sessions, buckets and key stores have generations. The newest one seals. Former ones open what was sealed
-before.
+Session tokens, bucket records and the key store registry each have a sealing key with generations. The newest
+generation seals. Older generations only open data that was sealed earlier.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -21,15 +21,14 @@ from keystead.core.identities.session_ends import LASTING, Ended
 from keystead.identifiers import OperatorId
 
 LEVEL: Final = 3
-"""Format level from which on a register may have keys of its own."""
+"""The format level from which the identity store can contain its own sealing keys."""
 _MONTH: Final = 30 * 86_400_000
-"""Milliseconds after which the key of sessions is replaced."""
 _SETTLED: Final = 600_000
-"""Milliseconds after which all hosts use a new key."""
+"""Time after which all hosts are assumed to use a new key."""
 
 
 class Purpose(StrEnum):
-    """What a key seals that operators can replace."""
+    """The kinds of sealing key that an operator can replace."""
 
     REGISTER = "register"
     SESSIONS = "sessions"
@@ -43,47 +42,47 @@ class SealingKey(msgspec.Struct, frozen=True, array_like=True):
     generation: Annotated[int, msgspec.Meta(ge=1, lt=2**32)]
     secret: Bytes32
     closed: Milliseconds = 0
-    """When an operator replaced it, or the domain lost a host; 0 if neither has happened."""
+    """When an operator or the removal of a host forced the key's replacement; 0 if neither has happened."""
     made: Milliseconds = 0
-    """When it became the newest one; 0 if nobody has noted it yet."""
+    """When the key became the newest generation; 0 if that has not been recorded yet."""
 
     def __repr__(self) -> str:
         return f"SealingKey({self.generation})"
 
 
 SealingKeys: TypeAlias = tuple[SealingKey, ...]
-"""All generations of a key that open something, newest first."""
+"""All generations of a key that are still needed, newest first."""
 SEALING_KEYS: Final[StrictCodec[SealingKeys]] = StrictCodec(SealingKeys, "sealing keys")
 
 
 class Holders(msgspec.Struct, frozen=True, array_like=True):
-    """The authentication services that may have the keys."""
+    """The authentication services that are allowed to have the sealing keys."""
 
     version: int = 0
-    """The version of the domain that lists them."""
+    """The version of the domain that lists these services."""
     operators: tuple[OperatorIdField, ...] = ()
-    """Sorted."""
+    """Their operator ids, sorted."""
 
 
 class StorageService(msgspec.Struct, frozen=True, array_like=True):
-    """A storage service, which keeps sealed records of buckets."""
+    """The progress of a storage service in resealing its bucket records."""
 
     operator: OperatorIdField
     generation: int
-    """All of its records rest under a key of this generation, or a later one."""
+    """All of the service's bucket records are sealed under this key generation or a later one."""
 
 
 class TrailEnd(msgspec.Struct, frozen=True, array_like=True):
-    """How far the trail of an authentication service went when it last changed the register."""
+    """The position of an authentication service's audit trail when that service last changed the identity store."""
 
     operator: OperatorIdField
     events: Annotated[int, msgspec.Meta(ge=1)]
     digest: Bytes32
-    """Of the block with the last event."""
+    """The digest of the block that contains the last event."""
 
 
 class StoredRegister(msgspec.Struct, frozen=True, array_like=True):
-    """All that the sealed register contains."""
+    """One version of the identity store: identities, managed policies, issuers, revocations and sealing keys."""
 
     identities: Register = ()
     session_keys: SealingKeys = ()
@@ -92,25 +91,25 @@ class StoredRegister(msgspec.Struct, frozen=True, array_like=True):
     storage: tuple[StorageService, ...] = ()
     """Sorted by operator."""
     key_store_keys: SealingKeys = ()
-    """All that there ever were: a key store service that was away for long needs the one that it knew last."""
+    """Every generation is kept, because a key store service that was offline for long needs the last one it knew."""
     policies: tuple[ManagedPolicy, ...] = ()
-    """Those of all accounts."""
+    """The managed policies of all accounts."""
     trail: tuple[TrailEnd, ...] = ()
     """Sorted by operator."""
     ended: Ended = ()
-    """Sessions that operators ended."""
+    """Revocations of sessions."""
     issuers: Issuers = ()
-    """OpenID Connect issuers whose tokens lead to roles."""
+    """The OpenID Connect issuers whose tokens can be used to assume roles."""
     history: History | None = None
     """This version and its predecessors; None before format level 4."""
 
 
 def with_trail_end(stored: StoredRegister, operator: OperatorId, end: TrailEnd | None) -> StoredRegister:
-    """Return the register with the end of an operator's trail in place of the former one; None if it is empty."""
-    ends = {one.operator: one for one in stored.trail if one.operator != operator}
+    """Return the store with the end of an operator's audit trail updated. ``end`` is None for an empty trail."""
+    ends = {known.operator: known for known in stored.trail if known.operator != operator}
     if end is not None:
         ends[operator] = end
-    return replace(stored, trail=tuple([ends[one] for one in sorted(ends)]))
+    return replace(stored, trail=tuple([ends[operator_id] for operator_id in sorted(ends)]))
 
 
 def with_new_keys(
@@ -121,9 +120,9 @@ def with_new_keys(
     *,
     end_sessions: bool,
 ) -> StoredRegister:
-    """Return the register with the keys for these purposes replaced.
+    """Return the store with new keys for these purposes.
 
-    Sessions under former keys stay valid until they end, unless ``end_sessions``.
+    Sessions sealed under older keys stay valid until they expire, unless ``revoke_sessions`` is set.
     """
     chosen = frozenset(purposes)
     sessions, buckets, key_stores = stored.session_keys, stored.bucket_keys, stored.key_store_keys
@@ -143,22 +142,22 @@ def _with_new_key(keys: SealingKeys, secret: bytes, now: int) -> SealingKeys:
 
 
 def needs_new_session_key(stored: StoredRegister, now: int) -> bool:
-    """Whether the key of sessions is a month old."""
+    """Whether the key that seals session tokens is at least 30 days old."""
     newest = stored.session_keys[0]
     return bool(newest.made) and now >= newest.made + _MONTH
 
 
 def with_new_session_key(stored: StoredRegister, secret: bytes, now: int) -> StoredRegister:
-    """Return the register with another key of sessions, because time has passed.
+    """Return the store with a new key for session tokens, as a scheduled rotation.
 
-    Nobody is suspected to have the former one. So all sessions under it go on until they end, those of root users too.
+    The old key is not suspected to be compromised, so all of its sessions stay valid until they expire, even root's.
     """
     newest = SealingKey(stored.session_keys[0].generation + 1, secret, made=now)
     return replace(stored, session_keys=(newest, *stored.session_keys))
 
 
 def with_dated_session_keys(stored: StoredRegister, now: int) -> StoredRegister:
-    """Return the register with the time of the newest key of sessions, and without keys that open none any more."""
+    """Record the creation time of the newest session key if it is missing, and drop expired session keys."""
     newest, *former = stored.session_keys
     keys = (newest if newest.made else replace(newest, made=now), *former)
     return replace(stored, session_keys=_without_spent(keys, now))
@@ -171,30 +170,31 @@ def _without_spent(keys: SealingKeys, now: int) -> SealingKeys:
 
 
 def holders_at(version: int, vouching: Iterable[OperatorId], before: Holders) -> Holders:
-    """Return who may have the keys, given the operators that may vouch at a version of the domain.
+    """Return the key holders, given the operators that have the vouch permission at this domain version.
 
-    An older version than the one before changes nothing, nor does one with the same operators.
+    The holders stay unchanged if the version is older than theirs or has the same operators.
     """
     operators = tuple(sorted(vouching))
     return before if version < before.version or operators == before.operators else Holders(version, operators)
 
 
 def has_left(before: Holders, now: Holders) -> bool:
-    """Whether somebody who may have the keys is no longer among the holders."""
+    """Whether a service that may know the keys has been removed from the holders."""
     return not set(before.operators) <= set(now.operators)
 
 
 def with_storage(
     stored: StoredRegister, told: Mapping[OperatorId, int], gone: Collection[bytes], now: int
 ) -> StoredRegister:
-    """Return the register after storage services ``told`` under which generation their records rest.
+    """Record the key generations that storage services have reported, and drop bucket keys that are not needed.
 
-    A former key of buckets ends ten minutes after its replacement, once no storage service needs it but those that are
-    ``gone``. Until then, another host may use it. Without any storage service there is nobody to ask, so it stays.
+    An old bucket key is dropped once no storage service needs it, ignoring those in ``removed``. It is kept for at
+    least ten minutes after its replacement, because another host may still use it. If no storage service has reported,
+    it is kept.
     """
-    known = {one.operator: one.generation for one in stored.storage} | dict(told)
-    storage = tuple([StorageService(one, known[one]) for one in sorted(known) if one not in gone])
-    needed = min((one.generation for one in storage), default=0)
+    known = {service.operator: service.generation for service in stored.storage} | dict(told)
+    storage = tuple([StorageService(operator, known[operator]) for operator in sorted(known) if operator not in gone])
+    needed = min((service.generation for service in storage), default=0)
     keys = [
         one for one in stored.bucket_keys if not one.closed or one.generation >= needed or now < one.closed + _SETTLED
     ]

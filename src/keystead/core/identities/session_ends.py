@@ -1,7 +1,7 @@
-"""Which sessions have ended before their time (``spec/register.md``, section 4).
+"""Decides whether a session has been revoked before its expiry (``spec/register.md``, section 4).
 
-A session is void as soon as something that it came from is gone: the identity, the access key that it was made with,
-or one of the principals whose sessions led to it. Operators end others by name.
+A session is invalid as soon as anything it derives from is gone: its identity, the access key that started its role
+chain, or a principal in that chain. Operators can also revoke sessions by name.
 """
 
 from collections.abc import Container, Iterable
@@ -14,15 +14,15 @@ from keystead.core.identities.register import Register
 from keystead.core.identities.session import LONGEST, StsSession
 
 LASTING: Final = max(LONGEST.values()) * 1000
-"""Milliseconds after which no session is left that was made before."""
+"""After this time, every session that existed before has expired."""
 _ACCESS_KEY: Final = "AKIA"
 
 
 class EndedSessions(msgspec.Struct, frozen=True, array_like=True):
-    """The end of all sessions with this name in their past that began before a time."""
+    """Revokes all sessions that derive from ``name`` and whose role chain began before a cutoff time."""
 
     name: str
-    """One of ``StsSession.past``."""
+    """One of ``StsSession.revocable_names``."""
     before: Milliseconds
 
 
@@ -30,16 +30,16 @@ Ended: TypeAlias = tuple[EndedSessions, ...]
 
 
 def with_ended(ended: Ended, name: str, before: int, now: int) -> Ended:
-    """Return the ends with another one, and without those of sessions that have expired."""
-    known = {one.name: one.before for one in ended if now < one.before + LASTING}
+    """Return the revocations with one added, and without those whose sessions have all expired."""
+    known = {entry.name: entry.before for entry in ended if now < entry.before + LASTING}
     known[name] = max(before, known.get(name, 0))
     return tuple([EndedSessions(one, known[one]) for one in sorted(known)])
 
 
 def end_revived_sessions(ended: Ended, before: Register, after: Register, now: int) -> Ended:
-    """Return ``ended`` with an entry for each access key and principal that is valid in ``after`` but not ``before``.
+    """Add a revocation for each access key and principal that is valid in ``after`` but not in ``before``.
 
-    Their earlier sessions were void only because they were missing or inactive, and would work again.
+    Their old sessions were invalid only because the key or principal was missing or inactive, and would work again.
     """
     access_keys = {key.id for identity in after for key in identity.keys}
     # Entries for deleted access keys are dropped, or a tenant could fill the store with them.
@@ -63,7 +63,7 @@ def _collect_valid_ids(register: Register) -> set[str]:
 
 
 class SessionEnds:
-    """Tells which sessions have ended, as one version of the register says."""
+    """Checks sessions against one version of the identity store."""
 
     def __init__(self, valid_ids: Container[str], ended: Ended, issuers: Iterable[str] = ()) -> None:
         """``valid_ids`` has the ids of all identities and active access keys; ``issuers`` has names of issuers."""
@@ -72,7 +72,7 @@ class SessionEnds:
         self._ended = {entry.name: entry.before for entry in ended}
 
     def has_ended(self, session: StsSession) -> bool:
-        """Whether a session is void, though it has not expired."""
+        """Whether a session is invalid for any reason other than expiry."""
         if any(unique_id not in self._valid_ids for unique_id in session.chain):
             return True
         if _is_access_key_id(session.origin) and session.origin not in self._valid_ids:
@@ -83,8 +83,8 @@ class SessionEnds:
         return self.was_ended(session)
 
     def was_ended(self, session: StsSession) -> bool:
-        """Whether an operator has ended a session by name.
+        """Whether a revocation entry applies to the session.
 
-        The first login counts. Otherwise a chain could take the same role again, and escape.
+        The start of the role chain counts. Otherwise a session could escape by assuming the same role again.
         """
         return any(session.began < self._ended.get(name, 0) for name in session.past)

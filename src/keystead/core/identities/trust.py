@@ -1,7 +1,7 @@
-"""Trust policies, which say who may take a role (``spec/policy.md``, Trust policies).
+"""Trust policies, which specify who may assume a role (``spec/policy.md``, Trust policies).
 
-They are stored with unique ids in place of ARNs. So a user who is removed and made again cannot take the roles of the
-former one.
+They are stored with unique ids in place of ARNs. So a user who is deleted and created again cannot assume the roles
+that trusted the old user.
 """
 
 import re
@@ -20,14 +20,16 @@ from keystead.core.policy.malformed import malformed
 from keystead.core.policy.named_principals import principals_in, rename_in_policy, replace_arns_by_ids
 
 _POLICIES: Final = 1_024
-"""Limit for compiled policies in the cache."""
 _PROVIDER: Final = ":oidc-provider/"
 _LITERAL: Final = re.compile(r"(?:[^*?$]|\$(?!\{))*")
-"""What a value of a condition begins with before the first wildcard or variable."""
+"""Matches the part of a condition value before its first wildcard or policy variable."""
 _ORGANIZATION: Final = re.compile(
     r"system:serviceaccount:[^:]+:|(?!system:serviceaccount:)[^:/]+[:/][^:/]+[:/]", re.ASCII
 )
-"""A subject up to the end of its organization or namespace, such as ``repo:acme/``: ``repo:acme*`` has others too."""
+"""Matches a subject up to the end of its organization or namespace, such as ``repo:acme/``.
+
+A shorter prefix, as in ``repo:acme*``, would also match other organizations.
+"""
 CONDITION_KEYS: Final = frozenset(
     (
         # the caller
@@ -39,25 +41,24 @@ CONDITION_KEYS: Final = frozenset(
         "aws:useragent",
         # the role
         *("aws:resourceaccount", "aws:resourcetag/", "iam:resourcetag/"),
-        # what the request says of the session
+        # the requested session
         *("aws:requesttag/", "aws:tagkeys", "sts:externalid", "sts:rolesessionname"),
         *("sts:sourceidentity", "sts:transitivetagkeys"),
     )
 )
-"""The condition keys of requests for roles, in lower case. Behind a slash at the end comes a name.
+"""The condition keys of requests to assume a role, in lower case. A trailing slash is followed by a tag key.
 
-A condition on any other key would deny nobody, or admit everybody, whom its author meant. So it is refused.
+Any other key is rejected, because a condition on it would deny nobody or allow everybody, against its author's intent.
 """
 
 
 def trust_policy(text: str, names: PrincipalNames, author: str | None = None) -> str:
-    """Return a new trust policy as it is stored; an empty one admits nobody.
+    """Validate a new trust policy and return it in its stored format. An empty policy trusts nobody.
 
-    ``author`` is the account that writes it; None for an operator, who may know the principals of all accounts.
+    ``author`` is the account that writes the policy; None for an operator, who may see the principals of all accounts.
 
-    Raises:
-        ServiceError: MalformedPolicyDocumentException or LimitExceededException, as ``parse`` does, also for principals
-            that do not exist and condition keys that no request has.
+    Raises ServiceError MalformedPolicyDocumentException or LimitExceededException for an invalid document, a principal
+    that does not exist, or a condition key that no request has.
     """
     if not text:
         return text
@@ -69,29 +70,28 @@ def trust_policy(text: str, names: PrincipalNames, author: str | None = None) ->
     named = principals_in(text)
     existing = names.existing(named)
     unknown = named.difference(existing, existing.values())
-    if unknown:  # worded as AWS IAM does. Terraform knows it, and tries again for those who come later
+    if unknown:  # worded as in AWS IAM: Terraform retries on this message until the principal has been created
         raise malformed(f'Invalid principal in policy: "AWS":"{min(unknown)}"')
     return replace_arns_by_ids(text, PolicyKind.TRUST, existing, author)
 
 
 def shown_trust_policy(stored: str, names: PrincipalNames) -> str:
-    """Return a stored trust policy with ARNs, and the unique ids of those who do not exist any more."""
+    """Return a stored trust policy with ARNs in place of unique ids. Deleted principals keep their unique ids."""
     arns = {unique_id: arn for arn, unique_id in names.existing(principals_in(stored)).items()}
     return rename_in_policy(stored, lambda name: arns.get(name, name))
 
 
 @lru_cache(_POLICIES)
 def compiled_trust(stored: str) -> CompiledPolicy:
-    """Return a stored trust policy, ready for evaluation."""
+    """Compile a stored trust policy for evaluation."""
     return compile_policy(parse(stored, PolicyKind.TRUST))
 
 
 @lru_cache(_POLICIES)
 def compiled_web_trust(stored: str) -> CompiledPolicy:
-    """Return what a stored trust policy says of those who show a token.
+    """Compile the statements of a stored trust policy that apply to callers with a web identity token.
 
-    Statements that admit everybody mean those with credentials. Only one that names an identity provider admits its
-    users.
+    An Allow for the principal ``*`` covers only callers with credentials. An Allow for tokens must name the provider.
     """
     document = parse(stored, PolicyKind.TRUST)
     statements = tuple([one for one in document.statements if one.effect is Effect.DENY or providers_in(one)])
@@ -105,13 +105,16 @@ def list_condition_keys(stored: str) -> tuple[str, ...]:
 
 
 def providers_in(statement: Statement) -> tuple[str, ...]:
-    """Return the identity providers that a statement names: their URLs without ``https://``."""
+    """Return the identity providers that a statement names, as URLs without ``https://``."""
     names = statement.principals.names if statement.principals else ()
     return tuple(sorted([name.partition(_PROVIDER)[2] for name in names if _PROVIDER in name]))
 
 
 def _require_subject(statement: Statement) -> None:
-    """Refuse a statement that admits others than its author thinks: everybody has a token of a public provider."""
+    """Reject a statement that does not restrict the audience and the subject.
+
+    Anyone can get a token from a public provider, so such a statement would allow more than its author intends.
+    """
     provider, *others = providers_in(statement)
     if others:
         raise malformed("A statement names two identity providers, whose tokens have different claims.")
@@ -134,7 +137,7 @@ def _require_subject(statement: Statement) -> None:
 
 
 def _required_values(statement: Statement, key: str) -> tuple[str, ...]:
-    """Return the values of which tokens must have one in this claim; empty if a token without it may be admitted."""
+    """Return the values that the statement accepts for a claim; empty if it may accept a token without the claim."""
     for one in statement.conditions:
         is_strict = one.operator in {"StringEquals", "StringLike"} and not one.if_exists
         if is_strict and one.qualifier != "ForAllValues" and ignoring_case(one.key) == ignoring_case(key):

@@ -1,7 +1,7 @@
 """Verifies the tokens of OpenID Connect issuers: JSON Web Tokens (RFC 7519) with one signature (RFC 7515).
 
-The rules are those of RFC 8725. What a token says of itself chooses nothing but the key: not the algorithm, not where
-keys are, and not what else must be understood.
+Verification follows RFC 8725. A token's header only selects one of the issuer's known keys. It cannot choose the
+algorithm, supply a key location or require extensions.
 """
 
 from collections import deque
@@ -17,13 +17,13 @@ from keystead.errors import FormatError, ServiceError, SignatureError
 from keystead.primitives.web_keys import decode_base64url, is_algorithm, verify_web_signature
 
 _AHEAD: Final = 300_000
-"""Milliseconds by which the issuer's clock may be ahead, as for signatures."""
+"""How far the issuer's clock may be ahead; the same as for request signatures."""
 _OWN: Final = ("aud", "sub")
-"""Condition keys that have what was verified, and not simply the claim of that name."""
+"""Condition keys that hold the verified audience and subject rather than the raw claims of these names."""
 _TYPES: Final = (None, "jwt")
-"""Values of ``typ``, in lower case. Issuers sign other things under the same keys, such as logout tokens."""
+"""Values of ``typ``, in lower case. Issuers also sign other tokens, such as logout tokens, with the same keys."""
 _REQUESTS: Final = "https://aws.amazon.com/"
-"""Begins the claims by which an issuer gives a session tags and a source identity at AWS."""
+"""Prefix of the claims with which an issuer sets session tags and a source identity on AWS."""
 _PARTS: Final = 3
 _LONGEST_SUBJECT: Final = 255
 _MAX_CLAIM_PATH_CHARACTERS: Final = 512
@@ -32,47 +32,47 @@ _INVALID: Final = "InvalidIdentityToken"
 
 
 class UnknownIssuerKey(ServiceError):
-    """No known key of the issuer can have signed the token. It may have a new one."""
+    """None of the issuer's known keys matches the token. The issuer may have published a new key."""
 
     def __init__(self, issuer: str) -> None:
         super().__init__(_INVALID, "No key of the identity provider has the id and the algorithm in the token.")
         self.issuer = issuer
-        """Its URL."""
+        """The issuer's URL."""
 
 
 class WebIdentity(msgspec.Struct, frozen=True, kw_only=True):
-    """Whom a valid token is about."""
+    """The subject of a verified token."""
 
     issuer: Issuer
     subject: str
     audience: str
-    """The first of its audiences that the issuer's tokens are for here."""
+    """The first of the token's audiences that is registered for the issuer."""
     conditions: Mapping[str, Values]
-    """The condition keys that follow from its claims, such as ``token.actions.githubusercontent.com:sub``.
+    """The condition keys that derive from the claims, such as ``token.actions.githubusercontent.com:sub``.
 
-    The names of nested claims are joined by dots, and dots also stand for slashes within names.
+    The names of nested claims are joined by dots. Slashes within names also become dots.
     """
 
     def select_conditions(self, keys: Iterable[str]) -> dict[str, Values]:
-        """Return the values of these condition keys, whichever separator they have between the names of claims."""
+        """Return the values of these condition keys, which may separate nested claims by dots or by slashes."""
         prefix = ignoring_case(f"{self.issuer.name}:")
         own_keys = {key: prefix + key.removeprefix(prefix).replace("/", ".") for key in keys if key.startswith(prefix)}
         return {key: self.conditions[own] for key, own in own_keys.items() if own in self.conditions}
 
 
 def read_token(token: str, issuers: Iterable[Issuer], now: int) -> WebIdentity:
-    """Return whom a token is about; ``now`` is in milliseconds.
+    """Verify a token and return its subject; ``now`` is in milliseconds.
 
-    Raises ServiceError: InvalidIdentityToken if it is not the token of a registered issuer for this installation,
-    ExpiredTokenException, IDPRejectedClaim if it is not valid yet or lacks a claim.
+    Raises ServiceError InvalidIdentityToken unless a registered issuer signed it for a registered audience,
+    ExpiredTokenException, or IDPRejectedClaim if it is not valid yet or lacks a claim.
     """
     try:
         header, claims, signed, signature = _parts(token)
     except FormatError as error:
         raise _invalid(f"The ID Token provided is not a valid JWT: {error}.") from None
     url = claims.get("iss")
-    # Keys that an operator gave come first: the fetcher could say that they are another issuer's.
-    known = sorted([one for one in issuers if one.url == url], key=lambda one: one.is_fetched)
+    # Keys that an operator supplied come first: a compromised fetcher could attribute them to another issuer.
+    known = sorted([entry for entry in issuers if entry.url == url], key=lambda entry: entry.is_fetched)
     if not known:
         raise _invalid(f"No OpenIDConnect provider found in your account for {url}")
     issuer = _signer(known, header, signed, signature)
@@ -95,7 +95,7 @@ def read_token(token: str, issuers: Iterable[Issuer], now: int) -> WebIdentity:
 
 
 def _parts(token: str) -> tuple[dict[str, Any], dict[str, Any], bytes, bytes]:
-    """Return header, claims, what is signed, and the signature; raises FormatError."""
+    """Return the header, the claims, the signed bytes and the signature; raises FormatError."""
     parts = token.split(".")
     if len(parts) != _PARTS:
         raise FormatError("it has not three parts")
@@ -111,7 +111,7 @@ def _parts(token: str) -> tuple[dict[str, Any], dict[str, Any], bytes, bytes]:
 
 
 def _signer(known: Sequence[Issuer], header: Mapping[str, Any], signed: bytes, signature: bytes) -> Issuer:
-    """Return the issuer that has signed, of those with one URL."""
+    """Return the issuer that signed the token, among those that share its URL; raises ServiceError."""
     if not is_algorithm(header.get("alg")):
         raise _invalid("The token names no algorithm for signatures under public keys.")
     candidates = [(issuer, key) for issuer in known for key in issuer.keys if _is_named(key, header)]
@@ -145,7 +145,7 @@ def _check_times(claims: Mapping[str, Any], now: int) -> None:
 
 
 def _moment(claims: Mapping[str, Any], name: str) -> int | None:
-    """Return a time in milliseconds; None without one."""
+    """Return a time claim in milliseconds; None if the claim is absent."""
     seconds = claims.get(name)
     if seconds is None:
         return None
@@ -155,7 +155,6 @@ def _moment(claims: Mapping[str, Any], name: str) -> int | None:
 
 
 def _conditions(issuer: Issuer, claims: Mapping[str, Any], subject: str, audiences: Iterable[str]) -> dict[str, Values]:
-    """Return the condition keys of all claims."""
     others = _flatten_claims({name: value for name, value in claims.items() if ignoring_case(name) not in _OWN})
     own = [("sub", subject), *(("aud", one) for one in audiences)]
     return values_by_key(ignoring_case(f"{issuer.name}:"), [*own, *others])

@@ -1,10 +1,10 @@
 """Messages that authentication services exchange with front ends, key store services and each other.
 
-They are those of ``spec/authentication.md``. The storage service is a front end too (``spec/storage-service.md``).
+``spec/authentication.md`` specifies them. The storage service also acts as a front end (``spec/storage-service.md``).
 
-Requests and proofs travel in batches. Each connection starts with a challenge that the front end signs with its
-operator key. The proofs name that operator as their audience, so that no other can use them. Every message is one
-MessagePack array that starts with its kind.
+Requests and proofs travel in batches. Each connection starts with a challenge, which the front end signs with its
+operator key. The proofs name that operator as their audience, so no other operator can use them. Every message is a
+MessagePack array that starts with its type tag.
 """
 
 from typing import Annotated, Final
@@ -23,14 +23,14 @@ from keystead.primitives.digest import sha256
 
 CHALLENGE_SIZE: Final = 32
 MOST_DELETED: Final = 1_000
-"""Limit for the objects that one request deletes, as in Amazon S3."""
+"""Limit for one DeleteObjects request, as in Amazon S3."""
 MOST_RENEWED: Final = 64
-"""Limit for the records of buckets that are renewed at once."""
+"""Limit for the bucket records in one ``ResealRecordsRequest``."""
 _encoder: Final = msgspec.msgpack.Encoder()
 
 
 class Challenge(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """The service's first message."""
+    """The authentication service's first message on a connection."""
 
     nonce: Bytes32
 
@@ -48,11 +48,11 @@ class AuthenticationRequest(SignedRequest, frozen=True, array_like=True, gc=Fals
     source: str
     """Client address; empty if unknown."""
     secure: bool
-    """Whether it came over TLS."""
+    """Whether the request arrived over TLS."""
     elsewhere: str = ""
-    """The other region that the request concerns, if the proof is for its modules."""
+    """The other region of a multi-Region request, if the proof is for that region's modules; otherwise empty."""
     named: Annotated[tuple[Name, ...], msgspec.Meta(max_length=MOST_NAMED)] = ()
-    """Principals in its policy or grant, or in the response. The proof lists those that exist."""
+    """The principals in the request's policy or grant, or in its response. The proof lists those that exist."""
 
 
 class AuthenticatedRequest(msgspec.Struct, frozen=True, gc=False):
@@ -70,90 +70,90 @@ class AuthenticatedRequest(msgspec.Struct, frozen=True, gc=False):
 
 
 class Batch(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Requests to authenticate; answered by Verdicts of the same number."""
+    """Requests to authenticate. The response is a ``VerdictBatch`` with the same number."""
 
     number: int
     requests: tuple[AuthenticationRequest, ...]
 
 
 class StorageRequest(msgspec.Struct, frozen=True, array_like=True, gc=False, kw_only=True):
-    """A client's request to the storage service, and what that service read in the object store for it."""
+    """A client's request to the storage service, with the data that the service read from the object store for it."""
 
     method: str
     path: bytes
-    """As received, like the query."""
+    """Exactly as received, like the query."""
     query: bytes
     headers: dict[str, str]
-    """By lower-case name, repeated ones joined by commas; characters are bytes (Latin-1)."""
+    """Headers by lower-case name, decoded as Latin-1. Repeated headers are joined by commas."""
     domain: str
-    """The storage service's own host name, before which clients may write the bucket."""
+    """The storage service's own host name. In virtual-hosted-style requests, the bucket name precedes it."""
     source: str
     """Client address; empty if unknown."""
     secure: bool
-    """Whether it came over TLS."""
+    """Whether the request arrived over TLS."""
     record: bytes = b""
     """The sealed record of the bucket; empty if there is none."""
     source_record: bytes = b""
-    """That of the bucket to copy from."""
+    """The sealed record of the source bucket of a copy."""
     data_keys: Annotated[tuple[StoredDataKey, ...], msgspec.Meta(max_length=2)] = ()
-    """The data keys that it needs: that of the object to copy from, then that of the object."""
+    """The data keys that the request needs: first the copy source's, then the target object's."""
     deleted: Annotated[tuple[tuple[str, str], ...], msgspec.Meta(max_length=MOST_DELETED)] = ()
-    """Objects that DeleteObjects names, each with its version or an empty text."""
+    """The objects that DeleteObjects names, each with its version id or an empty string."""
     body: bytes = b""
-    """Of a request that changes the record of the bucket."""
+    """The request body, if the request changes the bucket record."""
     needs_default_key: bool = False
-    """Whether to prove the request that makes the default key, instead of those that follow from this one."""
+    """Whether to prove the request that creates the default key, instead of this request's usual KMS requests."""
     chunks: SignedChunks | None = None
-    """Chunks of the body whose signatures are to be verified. Then no key requests are proven."""
+    """Body chunks whose signatures must be verified. If this is set, no KMS requests are proven."""
     copies_tags: bool = False
-    """Whether the object to copy from has tags, which the new one gets."""
+    """Whether the source object of a copy has tags that the new object receives."""
 
 
 class StorageBatch(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """Requests of the storage service's clients; answered by Verdicts of the same number."""
+    """Requests from the storage service's clients. The response is a ``VerdictBatch`` with the same number."""
 
     number: int
     requests: tuple[StorageRequest, ...]
 
 
 class ProvenKeyRequest(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A request to AWS KMS that follows from a client's request to the storage service."""
+    """A KMS request, with its proof, that the storage service must make to serve a client's request."""
 
     action: str
     body: bytes
     proof: bytes
     account: AccountId
-    """In whose name it is."""
+    """The account on whose behalf the request is made."""
 
 
 class PermittedRequest(msgspec.Struct, frozen=True, array_like=True, tag="p", gc=False):
-    """A client of the storage service made this request, and may make it."""
+    """The verdict for a storage request that is authentic and authorized."""
 
     voucher: Annotated[int, msgspec.Meta(ge=0)]
-    """As in ``Authenticated``."""
+    """Index into ``VerdictBatch.vouchers``."""
     account: AccountId
-    """The client's."""
+    """The client's account."""
     region: Region
     key_requests: tuple[ProvenKeyRequest, ...]
     record: bytes = b""
-    """The changed record of the bucket, to be stored."""
+    """The updated bucket record, which the storage service must store; empty if it is unchanged."""
     content: str = ""
-    """The part of the record that the client asks for."""
+    """The part of the bucket record that the client requested."""
 
 
 class Authenticated(msgspec.Struct, frozen=True, array_like=True, tag="y"):
-    """The request is authentic."""
+    """The verdict for an authentic request."""
 
     proof: bytes
     voucher: Annotated[int, msgspec.Meta(ge=0)]
-    """Index of the voucher in ``Verdicts.vouchers`` under which the proof was made."""
+    """Index into ``VerdictBatch.vouchers`` of the voucher under which the proof was created."""
     account: AccountId
     region: Region
-    """The region for whose modules the proof is."""
+    """The region whose modules can verify the proof."""
 
 
 class Denied(msgspec.Struct, frozen=True, array_like=True, tag="n"):
-    """The request is not authentic, or cannot be authenticated now. Has the error for the client."""
+    """The verdict for a request that is rejected or cannot be authenticated now, with the error for the client."""
 
     code: str
     message: str | None
@@ -164,114 +164,114 @@ class Verdicts(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
     number: int
     vouchers: tuple[bytes, ...]
-    """For each region, the operator key token of the session under which proofs are made; empty if there is none."""
+    """For each region, the operator key token of the module session that proofs use; empty without a session."""
     verdicts: tuple[Authenticated | PermittedRequest | Denied, ...]
 
 
 class RegisterKeyRequest(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Another authentication service's first message, by which it asks for the key of the shared register.
+    """A request from another authentication service for the key that seals the identity store.
 
-    The signature covers the challenge and the recipient. So who relays the challenge gets no key.
+    The signature covers the challenge and the recipient key, so an attacker who relays the challenge gets no key.
     """
 
     operator: OperatorIdField
     recipient: Annotated[bytes, msgspec.Meta(min_length=1216, max_length=1216)]
-    """Public HPKE key that the answer is sealed to."""
+    """The public HPKE key to encrypt the response to."""
     signature: Bytes64
 
 
 class RegisterKey(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """The key of the shared register, sealed to the recipient of the request."""
+    """The key that seals the identity store, encrypted to the request's recipient key."""
 
     sealed: bytes
 
 
 class NewestRegisterRequest(msgspec.Struct, frozen=True, array_like=True, tag=8, kw_only=True):
-    """Another authentication service asks whether there is a newer register than the one that it has."""
+    """A request from another authentication service for a newer identity store than its own."""
 
     operator: OperatorIdField
     nonce: Bytes32
-    """The signature of the answer covers it, so that nobody can repeat an old answer."""
+    """The signature of the response covers this nonce, which prevents replaying an old response."""
     recipient: Annotated[bytes, msgspec.Meta(min_length=1216, max_length=1216)]
-    """Public HPKE key that the key of the register is sealed to."""
+    """The public HPKE key to encrypt the store's key to."""
     generation: Annotated[int, msgspec.Meta(ge=0)]
-    """Of the register that the service has; 0 if it has none."""
+    """The generation of the requester's store; 0 if it has none."""
     key_id: Annotated[bytes, msgspec.Meta(max_length=8)]
-    """Of the key that the service has; empty if it has none."""
+    """The id of the requester's store key; empty if it has none."""
     signature: Bytes64 = bytes(64)
 
     def signed(self, challenge: bytes) -> bytes:
-        """Return what the signature covers, given the challenge of the connection."""
+        """Return the bytes that the signature covers, given the connection's challenge."""
         return b"".join((challenge, self.nonce, self.recipient, self.generation.to_bytes(8, "big"), self.key_id))
 
 
 class DifferingRegisterRequest(NewestRegisterRequest, frozen=True, array_like=True, tag=16, kw_only=True):
-    """The same from format level 4 on, for any other register: a fork can have a lower or equal generation."""
+    """From format level 4, a request for any store that differs, since a fork can have a lower or equal generation."""
 
     fingerprint: Bytes32
-    """Of the register that the service has."""
+    """The fingerprint of the requester's store."""
 
     def signed(self, challenge: bytes) -> bytes:
-        """Return what the signature covers, given the challenge of the connection."""
+        """Return the bytes that the signature covers, given the connection's challenge."""
         return super().signed(challenge) + self.fingerprint
 
 
 class NewestRegister(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """The newest register that a service has."""
+    """The identity store that the responding service has."""
 
     operator: OperatorIdField
     register: bytes
-    """As it is stored; empty if the service that asked has it."""
+    """The sealed file; empty if the requester already has it."""
     key: bytes
-    """The key of the register, sealed to the recipient of the request; empty if the service that asked has it."""
+    """The store's key, encrypted to the request's recipient key; empty if the requester already has it."""
     signature: Bytes64 = bytes(64)
 
     def signed(self, nonce: bytes) -> bytes:
-        """Return what the signature covers, given the nonce of the request."""
+        """Return the bytes that the signature covers, given the request's nonce."""
         return b"".join((nonce, sha256(self.register), self.key))
 
 
 class RenewRecords(msgspec.Struct, frozen=True, array_like=True, tag=10):
-    """The storage service asks for the records of buckets under the newest key."""
+    """A request from the storage service to reseal bucket records under the newest key."""
 
     generation: Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
-    """All records that it has rest under a key of this generation or a later one, as far as it knows."""
+    """As far as the storage service knows, all of its records are sealed under this key generation or a later one."""
     records: Annotated[tuple[tuple[str, bytes], ...], msgspec.Meta(max_length=MOST_RENEWED)]
     """The name of each bucket, and its sealed record."""
 
 
 class RenewedRecords(msgspec.Struct, frozen=True, array_like=True, tag=11):
-    """The answer."""
+    """The resealed bucket records."""
 
     generation: int
-    """Of the newest key."""
+    """The generation of the newest bucket key."""
     records: tuple[bytes, ...]
-    """For each record in the request the one that replaces it; empty if it stays."""
+    """The replacement for each record in the request; empty if a record needs none."""
 
 
 class KeyStoreKeysRequest(msgspec.Struct, frozen=True, array_like=True, tag=12):
-    """A key store service asks for the keys that it seals its register under.
+    """A request from a key store service for the keys that seal the key store registry.
 
-    The signature covers the challenge and the recipient. So who relays the challenge gets no key.
+    The signature covers the challenge and the recipient key, so an attacker who relays the challenge gets no key.
     """
 
     service: Bytes32
     """The Ed25519 public key that the service signs with."""
     recipient: Annotated[bytes, msgspec.Meta(min_length=1216, max_length=1216)]
-    """Public HPKE key that the answer is sealed to, used once."""
+    """A single-use public HPKE key to encrypt the response to."""
     signature: Bytes64
 
 
 class KeyStoreKeys(msgspec.Struct, frozen=True, array_like=True, tag=13):
-    """The keys, from an authentication service that signs them: under a stranger's key, he could read the register."""
+    """The keys that seal the key store registry, signed so that an attacker cannot substitute a known key."""
 
     operator: OperatorIdField
     sealed: bytes
-    """Sealed to the recipient of the request; empty if there are none yet."""
+    """The keys, encrypted to the request's recipient key; empty if there are none yet."""
     signature: Bytes64 = bytes(64)
 
     def signed(self, recipient: bytes) -> bytes:
-        """Return what the signature covers, given the recipient in the request."""
+        """Return the bytes that the signature covers, given the request's recipient key."""
         return recipient + self.sealed
 
 
@@ -279,22 +279,22 @@ class IdentityRequest(msgspec.Struct, frozen=True, array_like=True, tag=14):
     """A client's request to AWS STS or AWS IAM, as the identity service received it."""
 
     number: Annotated[int, msgspec.Meta(ge=0)]
-    """Chosen by the identity service, for the answer."""
+    """Chosen by the identity service to match the response to the request."""
     signed: AuthenticationRequest
     body: Annotated[bytes, msgspec.Meta(max_length=LONGEST_BODY)]
 
 
 class IdentityAnswer(msgspec.Struct, frozen=True, array_like=True, tag=15):
-    """The answer for the client. Answers come in any order. ``repr`` omits the body, which may have secrets."""
+    """The response for the client. Responses arrive in any order. ``repr`` omits the body, which may have secrets."""
 
     number: int
     status: Annotated[int, msgspec.Meta(ge=200, lt=600)]
-    """Of HTTP."""
+    """The HTTP status."""
     request_id: Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
     body: bytes
 
     def __repr__(self) -> str:
-        return f"IdentityAnswer({self.number}, {self.status})"
+        return f"{type(self).__name__}({self.number}, {self.status})"
 
 
 ToService = (
@@ -337,35 +337,35 @@ _to_identity_service: Final[StrictCodec[ToIdentityService]] = StrictCodec(
 def encode(
     message: ToService | ToFrontEnd | ToOtherService | ToStorageService | ToKeyStoreService | ToIdentityService,
 ) -> bytes:
-    """Return the bytes of a message."""
+    """Encode a message."""
     return _encoder.encode(message)
 
 
 def decode_at_service(message: Buffer) -> ToService:
-    """Return the message that a front end sent; raises FormatError."""
+    """Decode a message sent to the authentication service; raises FormatError."""
     return _to_service.decode(message)
 
 
 def decode_at_front_end(message: Buffer) -> ToFrontEnd:
-    """Return the message that the service sent; raises FormatError."""
+    """Decode a message sent to a front end; raises FormatError."""
     return _to_front_end.decode(message)
 
 
 def decode_at_other_service(message: Buffer) -> ToOtherService:
-    """Return the message that a service sent to another one, which wants its register's key; raises FormatError."""
+    """Decode a message sent to an authentication service that requested the identity store; raises FormatError."""
     return _to_other_service.decode(message)
 
 
 def decode_at_storage_service(message: Buffer) -> ToStorageService:
-    """Return the message that the service sent to a storage service about its records; raises FormatError."""
+    """Decode a message sent to a storage service that requested resealing; raises FormatError."""
     return _to_storage_service.decode(message)
 
 
 def decode_at_key_store_service(message: Buffer) -> ToKeyStoreService:
-    """Return the message that the service sent to a key store service; raises FormatError."""
+    """Decode a message sent to a key store service; raises FormatError."""
     return _to_key_store_service.decode(message)
 
 
 def decode_at_identity_service(message: Buffer) -> ToIdentityService:
-    """Return the message that the service sent to an identity service; raises FormatError."""
+    """Decode a message sent to an identity service; raises FormatError."""
     return _to_identity_service.decode(message)

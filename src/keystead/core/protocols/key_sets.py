@@ -8,14 +8,14 @@ from keystead.core.encoding import StrictCodec
 
 
 class KeySetRequest(msgspec.Struct, frozen=True, array_like=True):
-    """Ask for the keys of an issuer; answered by KeySet."""
+    """A request for an issuer's public keys. The response is a ``KeySetResponse``."""
 
     issuer: Annotated[str, msgspec.Meta(max_length=255)]
-    """Its URL."""
+    """The issuer's URL."""
 
 
 class KeySet(msgspec.Struct, frozen=True, array_like=True):
-    """What the issuer answered, unread; or why there is nothing."""
+    """The issuer's key set, not yet parsed, or the reason why it could not be fetched."""
 
     content: bytes
     problem: str = ""

@@ -1,14 +1,14 @@
-"""Proofs that an authentic request was received (``spec/proof.md``).
+"""Proofs, by which a security module knows that a request is authentic (``spec/proof.md``).
 
-The authentication service creates one for each request that it verified. From the proof and the body, a module verifies
-by itself that the customer requested exactly this. The front end in between can neither create a proof, nor use one for
-another body or after its expiry, nor can another front end use it.
+The authentication service creates a proof for each request that it has verified. With the proof and the request body, a
+module can verify that the customer requested exactly this operation. The front end in between cannot create a proof,
+use it for another body or use it after its expiry, and no other front end can use it.
 
-A proof has a fixed-size head about this one request, then the *standing* claims, a MessagePack array, and an
-HMAC-SHA-256 over both under the voucher's proof key. Repeated requests have the same standing claims, so both sides
-cache their encoding.
+A proof consists of a fixed-size header about the individual request, the *shared claims* as a MessagePack array, and an
+HMAC-SHA-256 over both under the voucher's proof key. Repeated requests have the same shared claims, so both sides cache
+their encoding.
 
-If the client signed with a private key, the proof has its signature, and a module verifies that too
+If the client signed with a private key, the proof also contains that signature, which the module verifies too
 (``spec/signed-requests.md``).
 """
 
@@ -30,29 +30,31 @@ from keystead.primitives.sealing import derive
 
 VERSION: Final = 1
 WITH_SIGNATURE: Final = 2
-"""Version of a proof with the client's own signature."""
+"""The format version of a proof that contains the client's own signature."""
 LIFETIME: Final = 30_000
-"""Milliseconds from issue to expiry. Proofs with a longer life are refused."""
+"""Time from issue to expiry. Proofs with a longer lifetime are rejected."""
 SKEW: Final = 5_000
-"""Milliseconds by which the authentication service's clock may be ahead of the module's."""
+"""How far the authentication service's clock may be ahead of the module's."""
 _HEAD: Final = Struct(">B16s32sQQ")
-"""Version, id, digest of the body, issue, expiry."""
+"""Version, proof id, digest of the body, time of issue, time of expiry."""
 _HEAD_SIZE: Final = _HEAD.size
 _ID: Final = slice(1, 17)
 _LENGTH: Final = 2
-"""Bytes of the length of the client's signature."""
+"""Size of the length prefix of the client's signature."""
 _TAG_SIZE: Final = 32
 _CACHED: Final = 1024
-"""Limit for decoded standing claims in the cache."""
 _MAX_CACHED_SIZE: Final = 2048
-"""Size in bytes from which standing claims are not cached, to bound the memory."""
+"""Shared claims of this size or more are not cached, which bounds the memory use."""
 
 
 VIA_SERVICE: Final = "kms:viaservice"
-"""The condition key, and entry of ``StandingClaims.context``, that names the service which acts for the customer."""
+"""The condition key in ``SharedClaims.context`` that names the service acting on the customer's behalf."""
 SESSION_ORIGIN: Final = "session-origin"
-"""The entry of ``StandingClaims.context`` that says who logged in first: ``issuer|subject`` of a verified token, or
-the unique id of a user or role. Modules record it in the audit trail. It is not a condition key."""
+"""The entry of ``SharedClaims.context`` that identifies who started the role chain.
+
+It is ``issuer|subject`` of a verified token, or the unique id of a user or role. Modules record it in the audit trail.
+It is not a condition key.
+"""
 FROM_CREDENTIALS: Final = frozenset(
     (
         "aws:multifactorauthage",
@@ -64,24 +66,24 @@ FROM_CREDENTIALS: Final = frozenset(
         VIA_SERVICE,
     )
 )
-"""Condition keys that only the authentication service knows. ``aws:principaltag/`` stands for one for each tag."""
+"""Condition keys that only the authentication service knows. ``aws:principaltag/`` stands for all tag keys."""
 FROM_CONNECTION: Final = frozenset(("aws:securetransport", "aws:sourceip", "aws:useragent"))
-"""Condition keys that the authentication service takes on trust from whoever has the connection to the client."""
+"""Condition keys for which the authentication service trusts the service that has the client's connection."""
 _STATED: Final = FROM_CREDENTIALS | FROM_CONNECTION
 MOST_NAMED: Final = 2_184
-"""Limit for the principals in a request: so many account ids fit into a policy of 32,768 bytes."""
+"""The number of account ids that fit into a policy of 32,768 bytes."""
 LONGEST_NAME: Final = 640
-"""Characters of the longest ARN of a principal, rounded up."""
+"""The length of the longest principal ARN, rounded up."""
 Name: TypeAlias = Annotated[str, msgspec.Meta(max_length=LONGEST_NAME)]
 
 
 class AttachedClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What users and sessions have, unlike root users: unique ids, roles, and policies as JSON."""
+    """The unique id, role and JSON policies of a user or session. Root users have no such claims."""
 
     unique_id: str
-    """Of the user, or of the role behind the session."""
+    """The unique id of the user, or of the session's role."""
     role: str
-    """ARN, with its path, of the role behind the session; empty for a user."""
+    """The full ARN of the session's role; empty for a user."""
     policies: tuple[str, ...]
     boundary: str
     """The permissions boundary; empty if there is none."""
@@ -108,13 +110,13 @@ class StandingClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
     chain: Annotated[tuple[Bytes32, ...], msgspec.Meta(max_length=1)] = ()
     """If a service acts for the customer, the digest of the customer's signed request to that service."""
     elsewhere: str = ""
-    """The other region that the request concerns, if the proof is for its modules; empty for those of ``region``."""
+    """The other region of a multi-Region request, if the proof is for that region's modules; otherwise empty."""
     existing: Annotated[dict[Name, Name], msgspec.Meta(max_length=MOST_NAMED)] = {}
-    """Existing principals among those that the front end named: unique ids by ARN."""
+    """Unique ids by ARN, for those principals named by the front end that exist."""
     account_policies: tuple[str, ...] = ()
-    """Policies of the caller's account, as JSON. They limit all its principals, the root user too."""
+    """The service control policies of the caller's account, as JSON. They also limit the root user."""
     default_key: str = ""
-    """The caller's default key. Only proofs for operations that use it have it, and leave it out if it is empty."""
+    """The caller's default key, only for operations that use one. It is omitted from the encoding if empty."""
 
     @property
     def is_forwarded(self) -> bool:
@@ -123,17 +125,17 @@ class StandingClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def stated_conditions(self) -> dict[str, str]:
-        """The condition keys in ``context`` that a module takes from a proof. It knows all others itself."""
+        """The condition keys in ``context`` that a module accepts from a proof. It computes all others itself."""
         return {key: value for key, value in self.context.items() if _name(key) in _STATED}
 
     @property
     def proven_to(self) -> Region:
-        """The region for whose modules the proof is."""
+        """The region whose modules can verify the proof."""
         return Region(self.elsewhere or self.region)
 
 
 def _name(condition_key: str) -> str:
-    """Return the condition key as ``FROM_CREDENTIALS`` lists it."""
+    """Return the condition key without the part after its slash, as ``CREDENTIAL_CONDITION_KEYS`` lists it."""
     prefix, slash, _ = condition_key.partition("/")
     return prefix + slash
 
@@ -149,14 +151,14 @@ class Claims(StandingClaims, frozen=True, kw_only=True, gc=False):
     """Milliseconds since the Unix epoch, like ``expires``."""
     expires: int
     signed: VerifiedSignature | None = None
-    """What the client's own signature says, if the proof has one and ``verify`` has verified it."""
+    """The content of the client's own signature, if the proof has one and ``verify_proof`` has verified it."""
 
 
 _encoder: Final = msgspec.msgpack.Encoder()
 
 
 def _write(standing: StandingClaims) -> bytes:
-    """Encode as an array. Version 0.1 knows no default key, so an empty one is left out."""
+    """Encode shared claims as an array. An empty default key is omitted, because version 0.1 lacks that field."""
     written = _encoder.encode(standing)
     return written if standing.default_key else bytes((written[0] - 1,)) + written[1:-1]
 
@@ -170,7 +172,7 @@ def proof_key(session_key: Buffer, out: bytearray | memoryview) -> None:
 
 
 def encoded(standing: StandingClaims) -> bytes:
-    """Encode standing claims."""
+    """Return the canonical encoding of shared claims."""
     return _standing.encode(standing)
 
 
@@ -180,19 +182,19 @@ def id_of(proof: bytes) -> bytes:
 
 
 def standing_part(proof: bytes) -> bytes:
-    """Return the encoded standing claims of a proof."""
+    """Return the part of a proof that contains the shared claims."""
     start = _HEAD_SIZE if proof[0] == VERSION else _end_of_signature(proof)
     return proof[start:-_TAG_SIZE]
 
 
 def _end_of_signature(proof: bytes) -> int:
-    """Return where the client's signature ends in a proof that has one."""
+    """Return the offset at which the client's signature ends, in a proof that has one."""
     start = _HEAD_SIZE + _LENGTH
     return start + int.from_bytes(proof[_HEAD_SIZE:start], "big")
 
 
 def standing_of(encoded: Buffer) -> StandingClaims:
-    """Decode standing claims; raises FormatError."""
+    """Decode shared claims; raises FormatError."""
     return _standing.decode(encoded)
 
 
@@ -206,7 +208,7 @@ class Prover:
     def prove(
         self, standing: bytes, proof_id: bytes, body: bytes, issued: int, expires: int, signature: bytes = b""
     ) -> bytes:
-        """Return the proof for a request with these encoded standing claims and this body digest.
+        """Return the proof for a request with these encoded shared claims and this body digest.
 
         ``signature`` is the encoded ``ClientSignature``, if the client made one that modules can verify.
         """
@@ -224,23 +226,27 @@ def verify(mac: Mac, proof: bytes, audience: OperatorId, body: Buffer, now: int)
     WrongBody, WrongSignature, or FormatError if an authentic proof has another format.
     """
     try:
+        # Stops a front end from forging or altering a proof. Nothing is parsed before this check.
         mac.verify(proof[-_TAG_SIZE:], memoryview(proof)[:-_TAG_SIZE])
     except errors.SignatureError:
         raise errors.ProofForged("the proof was not made with this voucher's key") from None
     claims = read_claims(proof)
+    # Limits how long a captured proof can be replayed.
     if not (claims.issued - SKEW <= now < claims.expires) or claims.expires - claims.issued > LIFETIME:
         raise errors.ProofExpired("the proof is past its expiry, from the future, or meant to live too long")
+    # Stops one front end from using a proof that was issued to another.
     if claims.audience != audience:
         raise errors.WrongAudience("the proof was given to another operator")
+    # Stops a front end from attaching the proof to another request body.
     if not compare_digest(claims.body, sha256(body)):
         raise errors.WrongBody("the proof is about another body")
     return claims if proof[0] == VERSION else _with_signature(proof, claims, now)
 
 
 def _with_signature(proof: bytes, claims: Claims, now: int) -> Claims:
-    """Return the claims with what the client signed, which must be this very request.
+    """Verify that the client signed exactly this request, and return the claims with the signature's content.
 
-    The service that made the proof may lie: the body of DescribeKey would do for ShredKey, too.
+    A compromised authentication service could lie about the action: a DescribeKey body is also valid for ShredKey.
     """
     written = proof[_HEAD_SIZE + _LENGTH : _end_of_signature(proof)]
     signed = verified(CODEC.decode(written), claims.body, now)
@@ -260,7 +266,6 @@ def read_claims(proof: bytes) -> Claims:
 
 
 def _decoded(standing: bytes) -> tuple[Any, ...]:
-    """Return the fields of standing claims."""
     return msgspec.structs.astuple(_standing.decode(standing))
 
 

@@ -3,11 +3,11 @@
     format (1 byte, 1) | kind of key id (1 byte) | key id (16 bytes) | version (4 bytes) | nonce (16 bytes) |
     ciphertext, tag, commitment
 
-Key id and version are in clear, so that Decrypt needs no key id. Both are authenticated, as is the encryption context.
+Key id and version are in plaintext, so Decrypt needs no key id. They and the encryption context are authenticated.
 A blob has at most 6,144 bytes for 4,096 bytes of plaintext, the limit of the protocol.
 
-Those that one EncryptBatch makes with one version of a key are a series: they share the nonce, from which their message
-key derives, and have a number each:
+The blobs that one EncryptBatch creates under one key version form a series. They share the nonce, from which their
+message key is derived, and each has its own number:
 
     format (1 byte, 3) | kind of key id | key id | version | nonce | number (2 bytes) | ciphertext, tag, commitment
 
@@ -45,7 +45,7 @@ _MULTI_REGION: Final = 1
 _KEY_ID_END: Final = 2 + 16
 _NONCE_START: Final = _KEY_ID_END + 4
 HEADER: Final = _NONCE_START
-"""Bytes that tell format, key and version."""
+"""Size of the header, which contains the format, the key id and the key version."""
 _PREFIX: Final = _NONCE_START + NONCE
 _NUMBER: Final = 2
 _SHORTEST: Final = _PREFIX + OVERHEAD
@@ -61,12 +61,12 @@ class CiphertextBlob(msgspec.Struct, frozen=True, gc=False):
 
     key_id: KeyId
     version: int
-    """Of the key; counts from 1."""
+    """The key version, starting at 1."""
     nonce: bytes
     sealed: bytes
     """Ciphertext, tag and commitment."""
     number: int | None = None
-    """In its series; None if it is in none."""
+    """The blob's number in its series; None if it is not part of a series."""
 
     def encode(self) -> bytes:
         """Return the canonical encoding."""
@@ -103,7 +103,7 @@ class OuterBlob(msgspec.Struct, frozen=True, gc=False):
 
     key_id: KeyId
     version: int
-    """Of the key; counts from 1."""
+    """The key version, starting at 1."""
     layer: bytes
     """A ciphertext blob of the same key and version, encrypted by the key store (``OuterLayer``)."""
 
@@ -113,10 +113,10 @@ class OuterBlob(msgspec.Struct, frozen=True, gc=False):
 
 
 class ServiceContext(dict[str, str]):
-    """The encryption context of a request that a service makes for a customer.
+    """The encryption context of a request that a service makes on a customer's behalf.
 
-    It differs from that of every request that customers make themselves, also with the same entries. So they cannot
-    make ciphertexts that the service would take for its own.
+    It is authenticated differently from a customer's own context with the same entries. So customers cannot create
+    ciphertexts that the service would accept as its own.
     """
 
     __slots__ = ()
@@ -132,7 +132,7 @@ def decode_any(encoded: bytes) -> CiphertextBlob | OuterBlob:
 
 
 def is_too_short(encoded: bytes) -> bool:
-    """Whether something is missing of a ciphertext."""
+    """Whether the bytes are shorter than any valid ciphertext of their format."""
     return len(encoded) < _SHORTEST + (_NUMBER if encoded[:1] == _IN_SERIES else 0)
 
 
@@ -142,7 +142,7 @@ def series_number(number: int) -> bytes:
 
 
 def binding(key_id: KeyId, version: int, encryption_context: Mapping[str, str], form: int = FORMAT) -> bytes:
-    """Return what a ciphertext is bound to: format, key, version, and the sorted encryption context."""
+    """Return the data that a ciphertext is bound to: format, key id, key version and sorted encryption context."""
     head = header(key_id, version, form)
     if not encryption_context:
         return head
@@ -154,7 +154,7 @@ def binding(key_id: KeyId, version: int, encryption_context: Mapping[str, str], 
 
 @lru_cache(maxsize=4096)
 def header(key_id: KeyId, version: int, form: int = FORMAT) -> bytes:
-    """Return the first HEADER bytes of a ciphertext blob of this key version."""
+    """Return the first ``HEADER_BYTES`` of a ciphertext blob for this key version."""
     kind = _MULTI_REGION if key_id.startswith(MULTI_REGION) else _OF_ONE_REGION
     raw = bytes.fromhex(key_id.removeprefix(MULTI_REGION).replace("-", ""))
     return b"%c%c%b%b" % (form, kind, raw, version.to_bytes(4, "big"))

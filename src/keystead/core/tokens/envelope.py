@@ -3,8 +3,8 @@
     version (1 byte, 1) | class (1 byte) | id of the domain key (16 bytes) | nonce (16 bytes) | ciphertext, tag,
     commitment
 
-The header before the nonce is authenticated, together with a binding that depends on the class. So nothing opens as
-another class, or for another domain key or owner.
+The header before the nonce is authenticated, together with a binding that depends on the class. So an envelope
+cannot be opened as another class, or for another domain key or owner.
 """
 
 from enum import IntEnum, unique
@@ -94,7 +94,7 @@ def header(sealed_class: SealedClass, domain_key: DomainKeyId) -> bytes:
 
 
 def bound(*fields: bytes) -> bytes:
-    """Return the fields, each after its length (u32, big-endian): no two lists of fields give the same bytes."""
+    """Join the fields, each preceded by its length (u32, big-endian), so that different lists never collide."""
     parts: list[bytes] = []
     for field in fields:
         size = len(field)

@@ -1,6 +1,6 @@
-"""The sealed key that its owner takes over (``spec/suspension.md``, section 6).
+"""The format in which a suspended key is handed over to its owner (``spec/suspension.md``, section 6).
 
-It has the material of every version, each encrypted under a key that only the service has.
+It contains the material of every key version, each encrypted under a key that only the service has.
 """
 
 from typing import Annotated, Final, Literal
@@ -19,11 +19,11 @@ class SealedVersion(msgspec.Struct, frozen=True, array_like=True):
 
 
 class SealedKey(msgspec.Struct, frozen=True, array_like=True):
-    """All that the service does not keep. Its first byte tells it from a ciphertext blob."""
+    """The key material that the service no longer stores. Its first byte distinguishes it from a ciphertext blob."""
 
     format: Literal[1]
     key: str
-    """ARN of the key, for the owner."""
+    """The key's ARN, for the owner's information."""
     versions: tuple[SealedVersion, ...]
 
 

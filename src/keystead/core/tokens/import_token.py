@@ -15,7 +15,6 @@ from keystead.errors import FormatError
 from keystead.identifiers import AccountId, KeyId, Region
 
 LIFETIME: Final = 24 * 3_600_000
-"""Milliseconds."""
 _LENGTH: Final = 2
 
 WrappingSpec: TypeAlias = Literal["RSA_2048", "RSA_3072", "RSA_4096"]
@@ -36,12 +35,12 @@ _claims: Final[StrictCodec[ImportClaims]] = StrictCodec(ImportClaims, "the claim
 
 
 def binding(account: AccountId, region: Region, key_id: KeyId) -> bytes:
-    """Return the binding of an import token."""
+    """Return the data that an import token is bound to."""
     return bound(account.encode(), region.encode(), key_id.encode())
 
 
 def content(claims: ImportClaims, private_key: Buffer) -> bytearray:
-    """Encode the content in a buffer that the caller wipes."""
+    """Encode the token's content into a buffer, which the caller must wipe."""
     written = _claims.encode(claims)
     start = _LENGTH + len(written)
     packed = bytearray(start + len(private_key))

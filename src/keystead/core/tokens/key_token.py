@@ -16,7 +16,7 @@ SECRET_SIZES: Final[Mapping[str, int]] = MappingProxyType(
 )
 """Size of generated material for symmetric and HMAC keys, in bytes."""
 LONGEST_MAC_KEY: Final = 128
-"""Size limit of imported material for HMAC keys, in bytes."""
+"""Size limit for the imported material of HMAC keys."""
 PRIVATE_SIZES: Final[Mapping[str, range]] = MappingProxyType(
     {
         "ECC_NIST_P256": range(32, 33),
@@ -39,7 +39,7 @@ _MATERIAL_ID: Final = 32
 
 
 def binding(account: AccountId, region: Region, key_id: KeyId, version: int, usage: str) -> bytes:
-    """Return the binding of a key token; ``version`` is 0 for pending material."""
+    """Return the data that a key token is bound to; ``version`` is 0 for pending material."""
     return bound(account.encode(), region.encode(), key_id.encode(), version.to_bytes(4, "big"), usage.encode())
 
 

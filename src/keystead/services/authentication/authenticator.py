@@ -1,4 +1,4 @@
-"""Turns each request into a proof for the modules, or a denial."""
+"""Verifies the signature of each KMS request, and returns a proof for the security modules or a denial."""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -32,38 +32,38 @@ from keystead.services.authentication.credentials import CredentialReader
 from keystead.services.authentication.snapshot import AccessKeyHolder, Credential
 
 _MAX_CACHED_SCOPES: Final = 16
-"""Limit for the signing keys that a credential keeps. A client needs only its id to name any scope."""
+"""Limit for the signing keys cached per credential. Anyone who knows an access key id can name any scope."""
 _SIGNED_CONTEXTS: Final = 1_024
-"""Limit for encoded standing claims in the cache. Clients repeat theirs."""
+"""Limit for the cache of encoded shared claims, which repeat across a client's requests."""
 _USER_AGENT_LIMIT: Final = 512
 _AHEAD: Final = 300_000
-"""Milliseconds by which the clock of the host that opened a session may be ahead, as for signatures."""
+"""How far the clock of the host that created a session may be ahead; the same as for request signatures."""
 UNAVAILABLE: Final = Denied("DependencyTimeoutException", "The system timed out while trying to fulfill the request.")
 """The verdict while no module of the request's region can be reached."""
 
 
 class Voucher(msgspec.Struct, frozen=True):
-    """The current means to make proofs for one region."""
+    """The current proof key and token for one region."""
 
     prover: Prover
     token: bytes
     """The operator key token by which the region's modules derive the proof key."""
     index: int
-    """Its index among the tokens of all regions."""
+    """The position of the token among those of all regions."""
 
 
 class SignedContext(msgspec.Struct, frozen=True, gc=False):
-    """The request context in a proof."""
+    """The properties of a request that go into its shared claims; part of their cache key."""
 
     region: str
-    """From the signature."""
+    """The region in the signature's credential scope."""
     target: bytes | None
     audience: OperatorId
     secure: bool
     source: str
     agent: bytes | None
     factor_age: int | None
-    """Seconds since multi-factor authentication; None without it."""
+    """None without multi-factor authentication."""
     elsewhere: str
 
 
@@ -71,7 +71,7 @@ AUTHENTIC: Final = "authentic"
 
 
 class SigningKeys:
-    """Finds credentials, and the keys that their requests are signed with. Owned by one thread."""
+    """Looks up credentials, derives their signing keys and verifies request signatures. Owned by one thread."""
 
     def __init__(self, credentials: CredentialReader) -> None:
         self._credentials = credentials
@@ -86,9 +86,9 @@ class SigningKeys:
         return credential
 
     def signer(self, claim: Claimed, now: int) -> Credential:
-        """Return the credential that a request is signed by.
+        """Verify the request's signature, and return the credential that signed it.
 
-        Raises ServiceError InvalidSignatureException, and as ``credential`` does.
+        Raises ServiceError InvalidSignatureException, or as ``find_credential`` does.
         """
         template = claim.template
         authorization = template.authorization
@@ -102,9 +102,9 @@ class SigningKeys:
         return credential
 
     def key(self, credential: Credential, authorization: Authorization, scope: bytes) -> Mac:
-        """Return the signing key of this scope, which is that of the authorization.
+        """Return the SigV4 signing key for ``scope``, which must be the authorization's credential scope.
 
-        Raises ServiceError InvalidSignatureException for an asymmetric access key, which has none.
+        Raises ServiceError InvalidSignatureException for an asymmetric access key, which has no such key.
         """
         if credential.public:  # anybody can compute the signing key of an empty secret
             raise _signs_with("4A", "4")
@@ -136,14 +136,14 @@ class Authenticator:
         self.last_uses: Final = LastUseTracker()
         self._request_ids = RequestIds(randomness)
         self.verdicts: Counter[str] = Counter()
-        """Verdicts since the start: ``AUTHENTIC``, or the code of the error."""
+        """Number of verdicts since startup, by ``AUTHENTIC`` or error code."""
 
     def authenticate(
         self, request: AuthenticationRequest, audience: OperatorId, vouchers: Mapping[str, Voucher], now: int
     ) -> Authenticated | Denied:
         """Return a proof for the front end ``audience``, or a denial; ``now`` is in milliseconds.
 
-        ``vouchers`` has the current ones by region.
+        ``vouchers`` has the current voucher of each region.
         """
         try:
             claim = claimed(request, self._templates, now)
@@ -161,7 +161,9 @@ class Authenticator:
         if voucher is None:
             return UNAVAILABLE
         signature = b""
-        if credential.public and claim.target is not None:  # modules verify requests for keys, and nobody else needs it
+        if (
+            credential.public and claim.target is not None
+        ):  # only KMS requests, which modules verify, need the signature
             signature = CODEC.encode(signature_of(claim, credential.public))
         request_id = self._request_ids.make()
         proof = voucher.prover.prove(standing, request_id, claim.body_digest, now, now + LIFETIME, signature)
@@ -185,7 +187,7 @@ def _signed_context(
 
 
 def of_connection(source: str, agent: bytes | None, *, secure: bool) -> dict[str, str]:
-    """Return the condition keys that depend on the client's connection and program."""
+    """Return the condition keys that describe the client's connection and user agent."""
     context = {"aws:securetransport": "true" if secure else "false"}
     if source:
         context["aws:sourceip"] = source

@@ -1,4 +1,4 @@
-"""Changes the register of identities while other processes and hosts use it."""
+"""Locks the identity store for a change, and audits and publishes that change before it takes effect."""
 
 import asyncio
 from collections.abc import Callable, Iterator
@@ -16,18 +16,19 @@ from keystead.services.authentication.reconciling import StoreReconciler
 from keystead.services.authentication.trail import Witness
 
 _OVERTAKEN: Final = "ConcurrentModification"
-"""The error code in the trail for a change that came too late."""
+"""The error code in the audit trail for a change that lost the race against another host's."""
 
 
 @contextmanager
 def changing(
     disk: LockedDisk, randomness: Randomness, database: str, witness: Witness, cache: SnapshotCache | None = None
 ) -> Iterator[SealedCredentials]:
-    """Return the newest credentials, which nobody else changes within the block.
+    """Lock the identity store for the block, and yield its newest version.
 
-    Each change is in the audit trail first. If hosts share a ``database``, whose URL this is, it is there before it is
-    on this host: so a change that another host has overtaken raises ConflictError, and does not happen. Raises
-    NotWrittenDown, RepositoryError, Refusal. Must not run on an event loop.
+    Each change is written to the audit trail first. If hosts share a database, whose URL is ``database``, the change is
+    then committed there before it is stored on this host. So if another host changed the store in the meantime,
+    ConflictError is raised and nothing changes. Also raises NotWrittenDown, RepositoryError and Refusal. Must not run
+    on an event loop.
     """
     disk.hold(patient=True)
     try:
@@ -46,10 +47,10 @@ def changing(
 def reinstating(
     disk: LockedDisk, randomness: Randomness, database: str, witness: Witness
 ) -> Iterator[tuple[SealedCredentials, int]]:
-    """Return the credentials of this host, and the generation that others may know, whatever they have.
+    """Lock the identity store without synchronizing it; yield it with the generation that the database reports.
 
-    What is stored in the block with a higher generation replaces the register in the database, even if this host lacks
-    its key. Raises RepositoryError, and must not run on an event loop.
+    A version stored in the block with a higher generation replaces the one in the database, even if this host lacks the
+    key for that one. Raises RepositoryError. Must not run on an event loop.
     """
     disk.hold(patient=True)
     try:
@@ -65,7 +66,7 @@ def reinstating(
 
 
 def _announce(credentials: SealedCredentials, witness: Witness, publish: Callable[[bytes, int], None]) -> None:
-    """Have each change written down and published before it is made."""
+    """Arrange for each change to be audited and published before it is stored."""
 
     def announced(sealed: bytes, generation: int) -> None:
         witness.record(credentials.stored, credentials.opened(sealed), sealed, generation)
@@ -80,11 +81,11 @@ def _announce(credentials: SealedCredentials, witness: Witness, publish: Callabl
 
 
 def _nowhere(_sealed: bytes, _generation: int) -> None:
-    """Publish nothing: this host shares no register."""
+    """Do nothing, because this host does not share its identity store."""
 
 
 async def _known_generation(url: str, file: SealedFile) -> int:
-    """Return the generation that the database claims to have; 0 for one that leaves no room for others."""
+    """Return the generation that the database reports; 0 if it is so high that few later ones could follow."""
     async with opened(url) as database:
         claimed = file.generation_of(await newest(database, CREDENTIALS))
     return claimed if claimed < MAX_GENERATION // 2 else 0

@@ -1,4 +1,4 @@
-"""Credentials: access keys and principals, in a register that is sealed under this service's own key."""
+"""Looks up access keys and principals in the identity store, and writes changes to its sealed file."""
 
 import asyncio
 import threading
@@ -25,30 +25,30 @@ from keystead.services.authentication.snapshot import Credential, CredentialSnap
 from keystead.services.authentication.store_codec import StoreCodec
 
 MAX_EXTRA_READS: Final = 32
-"""Limit for reading the file because of unknown credentials, between two ``refresh``: made-up ones must stay cheap."""
+"""Limit for file reads caused by unknown credentials between two refreshes, so that bogus ones stay cheap."""
 
 
 class CredentialReader(Protocol):
     """Looks up credentials."""
 
     has_missed_change: bool
-    """Set when a lookup fails while the file is newer than the version in use. Its reader resets it."""
+    """Set when a lookup fails while the file is newer than the loaded version. The caller resets it."""
 
     async def catch_up(self) -> None:
-        """Return when the newest file is in use."""
+        """Wait until the newest version of the file is loaded."""
 
     def find(self, access_key_id: str, session_token: bytes | None) -> Credential | None:
         """Return the credential; None if the access key is unknown or does not belong to the session."""
 
     def existing(self, named: Collection[str]) -> dict[str, str]:
-        """Return the unique ids of those principals that exist, by ARN."""
+        """Return the unique id of each named principal that exists, by ARN."""
 
     def account_policies(self, account: AccountId) -> tuple[str, ...]:
-        """Return the policies that limit all principals of an account, as JSON."""
+        """Return the service control policies of an account, as JSON."""
 
 
 class SnapshotCache:
-    """The versions of the store that a process opened last, so that it decodes and indexes each one once."""
+    """The two most recent versions of the store, so that a process decodes and indexes each version only once."""
 
     def __init__(self) -> None:
         """Start empty."""
@@ -60,14 +60,14 @@ class SnapshotCache:
         return next((snapshot for snapshot in self._recent if snapshot.sealed == sealed), None)
 
     def add(self, sealed: bytes, stored: StoredRegister) -> CredentialSnapshot:
-        """Return a new snapshot, and cache it beside the one before, because a change needs both."""
+        """Build and cache a new snapshot. The previous one stays cached, because a change needs both."""
         snapshot = CredentialSnapshot(sealed, stored, self._recent[0] if self._recent else None)
         self._recent = (snapshot, *self._recent[:1])
         return snapshot
 
 
 class SealedCredentials(CredentialReader):
-    """Credentials in the sealed register, and those of sessions. Any thread may look them up and refresh them."""
+    """The sealed identity store and the sessions that derive from it. Any thread may look up and refresh."""
 
     def __init__(
         self,
@@ -76,12 +76,13 @@ class SealedCredentials(CredentialReader):
         cache: SnapshotCache | None = None,
         read_file_stamp: Callable[[], object] | None = None,
     ) -> None:
-        """Open the register; the first start creates its key.
+        """Open the identity store. The first start creates its key.
 
-        ``read_file_stamp`` returns, in constant time, a value that changes whenever the file is replaced. With it, a
-        failed lookup never loads the file: it sets ``has_missed_change``, and the caller awaits ``catch_up``.
+        ``read_file_stamp`` returns, in constant time, a value that changes whenever the file is replaced. If it is
+        given, a failed lookup never loads the file: it sets ``has_missed_change``, and the caller awaits
+        ``load_newest``.
 
-        Raises SealError or FormatError if a file was tampered with: the service must not start then.
+        Raises SealError or FormatError if a file was tampered with, in which case the service must not start.
         """
         self._randomness = randomness
         self._cache = cache or SnapshotCache()
@@ -95,93 +96,93 @@ class SealedCredentials(CredentialReader):
 
     @property
     def register(self) -> Register:
-        """The stored register, with secrets."""
+        """The identities in the newest file, with secret access keys."""
         return self.stored.identities
 
     @property
     def stored(self) -> StoredRegister:
-        """All that the stored register contains, with secrets."""
+        """The whole identity store from the newest file, with secret access keys."""
         self._load_if_changed()
         return self._snapshot.stored
 
     @property
     def index(self) -> StoreIndex:
-        """The lookup tables of the register in memory."""
+        """The lookup tables of the loaded version."""
         return self._snapshot.index
 
     @property
     def known(self) -> StoredRegister:
-        """All that the register in memory contains, without secret access keys."""
+        """The loaded version of the store, without secret access keys."""
         return self._snapshot.index.stored
 
     @property
     def keys(self) -> StoredRegister:
-        """All that the register in memory contains beside identities."""
+        """The loaded version of the store without its identities: sealing keys, issuers and the other fields."""
         return self._snapshot.keys
 
     @property
     def has_own_keys(self) -> bool:
-        """Whether the register has a format with keys of its own, and says who may have them."""
+        """Whether the store has the format that contains its own sealing keys and lists their holders."""
         return self.file.is_keyed(self._snapshot.sealed)
 
     def opened(self, sealed: bytes, key: Secret | None = None) -> StoredRegister:
-        """Return the content of a sealed register, whose ``key`` this host may lack; raises FormatError, SealError."""
+        """Decrypt and decode a sealed store, with ``key`` if this host lacks it; raises FormatError, SealError."""
         if key is None:
             return self._open_snapshot(sealed).stored
         return self._cache.add(sealed, self._sealed.opened(sealed, key)).stored
 
     def seal(self, stored: StoredRegister, generation: int, new_key: Secret | None) -> bytes:
-        """Return the file for a register, under the present key or a new one, without storing it."""
+        """Seal a store under the current key or a new one, without writing it."""
         return self._sealed.seal(stored, generation, new_key)
 
     def complete(self, completed: Callable[[StoredRegister], StoredRegister]) -> None:
-        """Have each register completed before it is stored."""
+        """Set a function that adds the final fields to each version before it is stored."""
         self._sealed.completed = completed
 
     def holders_in(self, sealed: bytes) -> Holders | None:
-        """Return who may have the keys of a sealed register; None if its format does not say."""
+        """Return the key holders that a sealed store lists; None if its format has no such list."""
         return self.opened(sealed).holders if self.file.is_keyed(sealed) else None
 
     @property
     def file(self) -> SealedFile:
-        """The file with the register, for sharing it with other hosts."""
+        """The sealed file, for sharing it with other hosts."""
         return self._sealed.file
 
     def refresh(self) -> bool:
-        """Load the register if it has changed; return whether it has.
+        """Reload the file if it has changed, and return whether it had.
 
-        Raises SealError or FormatError if the file was tampered with; the loaded register stays in use then.
+        Raises SealError or FormatError if the file was tampered with. The loaded version then stays in use.
         """
         self._extra_reads = MAX_EXTRA_READS
         return self._load_if_changed()
 
     async def catch_up(self) -> None:
-        """Return when the newest file is in use, which a worker thread loads if necessary."""
+        """Wait until the newest version of the file is loaded. A worker thread loads it if necessary."""
         if self._read_file_stamp is None or self._read_file_stamp() != self._loaded_stamp:
             with suppress(FormatError, SealError, OSError):  # the periodic refresh reports it
                 await asyncio.to_thread(self.refresh)
 
     def replace(self, register: Register) -> None:
-        """Store another register, durably. The caller must hold the lock of the directory."""
+        """Store these identities durably. The caller must hold the directory's lock."""
         self.store(replace(self.stored, identities=register))
 
     def store(self, stored: StoredRegister) -> None:
-        """Store all that the register is to contain, durably. The caller must hold the lock of the directory."""
+        """Write a new version of the store durably. The caller must hold the directory's lock."""
         self._sealed.store(stored)
         self._load_if_changed()
 
     def replace_keys(self, purposes: Iterable[Purpose], now: int, *, end_sessions: bool = False) -> None:
-        """Replace the keys for these purposes, durably. The caller must hold the lock of the directory.
+        """Replace the sealing keys for these purposes durably. The caller must hold the directory's lock.
 
-        Sessions that were opened before stay valid as ``core.identities.session.is_usable`` says, or end.
+        Unless they are revoked, existing sessions stay valid as far as ``core.identities.session.is_usable`` allows.
         """
         self._sealed.replace_keys(self.stored, purposes, now, end_sessions=end_sessions)
         self._load_if_changed()
 
     def keep(self, keys: StoredRegister, now: int, *, replaced: bool) -> None:
-        """Store what the register is to contain beside identities, with new keys if they are to be ``replaced``.
+        """Store all fields of ``keys`` except the identities.
 
-        A key of sessions that is a month old is replaced anyway.
+        If ``replace_all`` is set, all sealing keys are replaced. A session key that is due is rotated in any case.
         """
         stored = replace(keys, identities=self.register)
         if replaced:
@@ -193,17 +194,17 @@ class SealedCredentials(CredentialReader):
         self._load_if_changed()
 
     def end_sessions(self, name: str, before: int, now: int) -> None:
-        """End all sessions that have this name in their past and began before a time, durably.
+        """Durably revoke all sessions that derive from ``name`` and began before the cutoff time.
 
-        The caller must hold the lock of the directory, and the register must have keys of its own.
+        The caller must hold the directory's lock, and the store must have its own sealing keys.
         """
         stored = self.stored
         self.store(replace(stored, ended=with_ended(stored.ended, name, before, now)))
 
     def reinstate(self, older: StoredRegister, after: int, now: int) -> None:
-        """Store identities and policies of an older register as the newest, durably.
+        """Durably store the identities and policies of an older version as the newest version.
 
-        It gets a generation higher than ``after``, and new keys.
+        The new version gets new sealing keys and a generation above ``after``.
         """
         present = self.stored
         ended = end_revived_sessions(present.ended, present.identities, older.identities, now)
@@ -220,7 +221,7 @@ class SealedCredentials(CredentialReader):
         return found
 
     def existing(self, named: Collection[str]) -> dict[str, str]:
-        """Return the unique ids of those principals that exist, by ARN."""
+        """Return the unique id of each named principal that exists, by ARN."""
         snapshot = self._snapshot
         found = snapshot.index.names.existing(named)
         if len(found) < len(named) and self._check_for_change(snapshot):
@@ -228,7 +229,7 @@ class SealedCredentials(CredentialReader):
         return found
 
     def account_policies(self, account: AccountId) -> tuple[str, ...]:
-        """Return the policies that limit all principals of an account, as JSON."""
+        """Return the service control policies of an account, as JSON."""
         return self._snapshot.account_policies(account)
 
     def create_root(self, account: AccountId) -> tuple[str, str]:
@@ -238,7 +239,7 @@ class SealedCredentials(CredentialReader):
         return key.id, key.secret.decode()
 
     def new_key(self, prefix: str) -> AccessKey:
-        """Return a random access key: ``AKIA`` for a long-term one, ``ASIA`` for a session's."""
+        """Return a random access key with the prefix ``AKIA`` (long-term) or ``ASIA`` (session)."""
         return new_access_key(prefix, self._randomness)
 
     def new_id(self, prefix: str) -> str:
@@ -246,7 +247,7 @@ class SealedCredentials(CredentialReader):
         return new_id(prefix, self._randomness)
 
     def token(self, session: StsSession) -> str:
-        """Return the token of a session. Nothing else is stored of a session."""
+        """Seal a session into its token. The service stores nothing about a session."""
         return seal_session(session, self.keys.session_keys, self._randomness)
 
     def _check_for_change(self, searched: CredentialSnapshot) -> bool:

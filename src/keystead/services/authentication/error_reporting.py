@@ -1,4 +1,4 @@
-"""Keeps the background tasks of the authentication service running, whatever their input is."""
+"""Keeps the background tasks of the authentication service running on any input."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -10,7 +10,7 @@ from keystead.errors import KeysteadError
 def report_errors(report: Callable[[str], object]) -> Iterator[None]:
     """Report any error of the block instead of raising it.
 
-    An exception in a background task would end the service, and with it all use of keys. If an identity provider or
+    An exception in a background task would stop the service, and with it all use of keys. If an identity provider or
     another host caused it, the same would happen after each restart.
     """
     try:

@@ -1,6 +1,6 @@
-"""Hands over the register and its keys to authentication services of other hosts (``spec/register.md``, section 6).
+"""Sends the identity store and its key to other hosts' authentication services (``spec/register.md``, section 6).
 
-Key store services get the keys of their own register (section 7).
+It also sends key store services the keys that seal the key store registry (section 7).
 """
 
 from collections.abc import Callable, Collection
@@ -19,22 +19,22 @@ from keystead.primitives.signatures import verify_ed25519
 
 
 class HeldRegister(Protocol):
-    """The register of this host."""
+    """This host's identity store."""
 
     @property
     def file(self) -> SealedFile:
-        """Its file."""
+        """The sealed file."""
 
     @property
     def keys(self) -> StoredRegister:
-        """All that it contains beside identities."""
+        """All fields of the store except the identities."""
 
     def holders_in(self, sealed: bytes) -> Holders | None:
-        """Return the services that may have its keys; None for a format that does not say."""
+        """Return the key holders that a sealed store lists; None if its format has no such list."""
 
 
 class RegisterHandover:
-    """Answers other authentication services, and key store services. Everybody else is refused."""
+    """Responds to other authentication services and to key store services, and rejects all other callers."""
 
     def __init__(
         self,
@@ -55,9 +55,9 @@ class RegisterHandover:
         self._key_stores = frozenset(key_stores)
 
     def key_alone(self, request: authentication.RegisterKeyRequest, challenge: bytes) -> authentication.RegisterKey:
-        """Return the key for a service of version 0.2, which reads no register with keys of its own.
+        """Return the store's key to a version 0.2 service, which cannot read a store with its own sealing keys.
 
-        Raises SessionError, SignatureError, and NotPermitted once the register has such keys.
+        Raises SessionError, SignatureError, or NotPermitted once the store has such keys.
         """
         signed = challenge + request.recipient
         self._require_colleague(request.operator, Label.REGISTER_KEY_REQUEST, signed, request.signature)
@@ -68,11 +68,10 @@ class RegisterHandover:
         return authentication.RegisterKey(seal_to(request.recipient, Label.REGISTER_KEY.value, key.view))
 
     def newest(self, request: authentication.NewestRegisterRequest, challenge: bytes) -> authentication.NewestRegister:
-        """Return the register if the service that asks may lack its changes, and its key if that is another one.
+        """Return the store if the requester may lack its changes, and its key if the requester has a different one.
 
-        It reads the whole file, so call it on a worker thread.
-
-        Raises SessionError, SignatureError, and NotPermitted for a service that is not among the holders of the keys.
+        This reads the whole file, so call it on a worker thread. Raises SessionError, SignatureError, or NotPermitted
+        if the requester is not a key holder.
         """
         signed = request.signed(challenge)
         self._require_colleague(request.operator, Label.NEWEST_REGISTER_REQUEST, signed, request.signature)
@@ -90,7 +89,7 @@ class RegisterHandover:
     def key_store_keys(
         self, request: authentication.KeyStoreKeysRequest, challenge: bytes
     ) -> authentication.KeyStoreKeys:
-        """Return the keys of the key stores' register; raises SignatureError, and NotPermitted for a stranger."""
+        """Return the keys of the key store registry; raises SignatureError, or NotPermitted for an unknown service."""
         if request.service not in self._key_stores:
             raise NotPermitted("not a key store service of this host")
         signed = challenge + request.recipient
@@ -115,7 +114,10 @@ class RegisterHandover:
         verify_ed25519(operator.public.ed25519, label, signed, signature)
 
     def _require_holder(self, asking: OperatorId, sealed: bytes) -> None:
-        """Raise NotPermitted for a service that another host knows to be removed, or does not know yet."""
+        """Raise NotPermitted unless the store lists the service as a key holder.
+
+        The service may be new, or another host may already know that it was removed.
+        """
         holders = self._register.holders_in(sealed)
         if holders is not None and asking not in holders.operators:
             raise NotPermitted("not among the holders of the keys yet")

@@ -1,7 +1,7 @@
-"""Answers requests to AWS STS and AWS IAM, which identity services pass on as they received them.
+"""Handles the STS and IAM requests that identity services forward unchanged.
 
-The identity service decides nothing: this verifies the client's signature over the body, reads the body itself, judges
-the caller by its policies, runs the operation, stores what it changed, and renders the answer.
+The identity service makes no decisions. This module verifies the client's signature over the body, parses the body,
+evaluates the caller's policies, runs the operation, stores any change and renders the response.
 """
 
 import asyncio
@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from functools import lru_cache, partial
+from http import HTTPStatus
 from types import MappingProxyType
 from typing import Final, TypeVar
 
@@ -53,24 +54,23 @@ from keystead.services.authentication.credentials import SealedCredentials
 from keystead.services.authentication.trail import IdentityTrail, TrailQueue, Witness
 
 T = TypeVar("T")
-_OK: Final = 200
+
 _GLOBAL: Final = Region("us-east-1")
-"""The region that clients sign requests to AWS IAM for, wherever they are."""
+"""The region for which clients sign IAM requests, wherever they are."""
 _NO_REGION: Final = Region("aws-global")
-"""Where the AWS SDK for Java says it is when it asks a service without regions."""
+"""The region for which the AWS SDK for Java signs requests to global services."""
 _DENIED: Final = "AccessDenied"
 _POLICIES: Final = 1_024
-"""Limit for compiled policies in the cache."""
 _NOTHING: Final[Mapping[str, Values]] = MappingProxyType({})
 _MAX_REFUSED_NAME_CHARACTERS: Final = 200
-"""The trail has only the beginning of a longer ARN in a refused request, which the caller chooses freely."""
+"""The ARN in a denied request is truncated in the audit trail, because the caller can choose it freely."""
 _TARGET: Final = "x-amz-target"
 _USER_AGENT: Final = -1
-"""Place of this header in what ``headers_of`` reads."""
+"""The position of the User-Agent value among the headers that signature verification extracts."""
 
 
 class IdentityRequests:
-    """Answers requests. Owned by one event loop; changes of the register run on a thread, one after the other."""
+    """Handles STS and IAM requests. Owned by one event loop; changes run one at a time on a worker thread."""
 
     def __init__(  # noqa: PLR0913, the last three have defaults
         self,
@@ -86,13 +86,10 @@ class IdentityRequests:
         limiter: RequestLimiter | None = None,
         last_uses: LastUseTracker | None = None,
     ) -> None:
-        """``change`` locks the register and returns the newest one; it is called on a thread.
+        """``lock_store`` locks the identity store and yields its newest version; it is called on a worker thread.
 
-        ``trail`` gets each change, each session and each refusal before it is answered.
-
-        ``report`` is called with the id of a request that failed for an internal reason, and the kind of the error.
-
-        Without a ``limiter``, there are no request quotas.
+        Each change, new session and denial is written to ``trail`` before the response is sent. ``report`` is called
+        with the request id and error type of each internal failure. Without a ``limiter``, there are no request quotas.
         """
         self._credentials = credentials
         self._signing_keys = signing_keys
@@ -111,12 +108,12 @@ class IdentityRequests:
         self._limiter = limiter or RequestLimiter({}, lambda: 0.0)
         self._last_uses = last_uses or LastUseTracker()
         self.verdicts: Counter[str] = Counter()
-        """Verdicts since the start: ``AUTHENTIC``, or the code of the error."""
+        """Number of verdicts since startup, by ``AUTHENTIC`` or error code."""
         self.seek_key: Callable[[str], Awaitable[bool]] = _not_fetched
-        """Has the keys of the identity provider with a URL fetched, and returns whether they may be others now."""
+        """Fetches the keys of the identity provider with this URL, and returns whether they may have changed."""
 
     async def answer(self, request: IdentityRequest, now: int) -> IdentityAnswer:
-        """Return the answer for the client; ``now`` is in milliseconds. Raises FormatError if a digest is wrong."""
+        """Return the response; ``now`` is in milliseconds. Raises FormatError if the body does not match its digest."""
         if sha256(request.body) != request.signed.body_digest:
             raise FormatError("not the digest of the body")
         request_id = self._request_ids.make()
@@ -131,15 +128,15 @@ class IdentityRequests:
             body = rendering.render(service, form.action, self._content(done), text_id)
             bill.charge_response(len(body))
             self.verdicts[AUTHENTIC] += 1
-            return IdentityAnswer(request.number, _OK, request_id, body)
+            return IdentityAnswer(request.number, HTTPStatus.OK.value, request_id, body)
         except ServiceError as error:
             name, message = rendering.error_name(error.code), error.message
         except (ConflictError, RepositoryError, NotWrittenDown) as error:
-            # Another host was faster, the database is away, or the trail gets no more: nothing was changed.
+            # Another host won the race, or the database or audit trail is unavailable. Nothing was changed.
             if isinstance(error, NotWrittenDown):
                 self._report(text_id, type(error).__name__)
             name, message = "ServiceUnavailable", "The register of identities cannot be changed now. Try again."
-        except Exception as error:  # noqa: BLE001 - whatever it is, the client gets an answer that reveals nothing
+        except Exception as error:  # noqa: BLE001 - the client always gets a response, which reveals no details
             self._report(text_id, type(error).__name__)
             name, message = rendering.error_name(""), None
         self.verdicts[name] += 1
@@ -149,7 +146,7 @@ class IdentityRequests:
     async def _with_new_key(
         self, form: decoding.Form, signed: AuthenticationRequest, request_id: bytes, now: int, bill: RequestBill
     ) -> Done:
-        """Run the operation, once more if an identity provider had a new key; raises ServiceError."""
+        """Run the operation, and retry once after fetching an identity provider's new keys; raises ServiceError."""
         try:
             return await self._done(form, signed, request_id, now, bill)
         except UnknownIssuerKey as error:
@@ -168,7 +165,7 @@ class IdentityRequests:
     ) -> Done:
         """Authenticate the caller and run the operation; raises ServiceError.
 
-        The trail has what it did, and what the caller may not do or failed to change.
+        Changes, new sessions, denials and failed changes are written to the audit trail.
         """
         operation = self._operations.get((form.service, form.action))
         if operation is None:
@@ -188,17 +185,17 @@ class IdentityRequests:
             done = await self._run_on_worker(run) if form.service == decoding.IAM else run()
         except ServiceError as error:
             code = rendering.error_name(error.code)
-            if asked.caller is not None and (operation.changes or code == _DENIED):  # strangers could fill the disk
+            if asked.caller is not None and (operation.changes or code == _DENIED):  # anonymous ones could fill a disk
                 await self._record_refusal(replace(act, code=code), asked.caller)
             raise
         if done.session is not None:
-            # Nobody has signed a request with a token. The role's account pays only now, or strangers could make it.
+            # Unsigned requests are charged to the role's account only on success, or anyone could use up its quota.
             bill.admit(operation.service, done.session.arn.split(":")[4], changes=False, is_root=False)
             await self._trail.record(_of_session(act, done.session, done.events))
         return done
 
     def _admit(self, operation: IdentityOperation, asked: Asked, bill: RequestBill) -> None:
-        """Count a signed request, and record the use of its credentials; raises ServiceError Throttling."""
+        """Charge a signed request to its quota, and record its credential's last use; raises ServiceError."""
         caller = asked.caller
         if caller is not None:
             region = str(caller.context["aws:requestedregion"])
@@ -206,18 +203,18 @@ class IdentityRequests:
             bill.admit(operation.service, caller.account, changes=operation.changes, is_root=caller.attached is None)
 
     async def _record_refusal(self, act: Act, caller: Caller) -> None:
-        """Write a refusal to the trail; raises NotWrittenDown, and ServiceError Throttling if the caller has too many.
+        """Audit a denied or failed request; raises NotWrittenDown, or ServiceError Throttling after too many.
 
-        A caller is never told that a request is denied unless the trail has it.
+        A caller never learns that a request was denied unless the denial is in the audit trail.
         """
-        # By unique id, because callers can make sessions with ever new names.
+        # By unique id, because callers can create any number of session names.
         principal = caller.account if caller.attached is None else caller.attached.unique_id
         self._limiter.admit(RECORDED_REFUSALS, principal)
         concerned = {name[:_MAX_REFUSED_NAME_CHARACTERS]: details for name, details in act.concerned.items()}
         await self._trail.record(replace(act, concerned=concerned))
 
     async def _run_on_worker(self, search: Callable[[], T]) -> T:
-        """Run an operation that searches the register on another thread than the one that signs proofs."""
+        """Run an operation that may scan the store on a worker thread, so that it does not delay proofs."""
         async with self._searching:  # one at a time, because each thread competes for the interpreter lock
             return await asyncio.to_thread(search)
 
@@ -228,9 +225,10 @@ class IdentityRequests:
         parameters: Shape,
         act: Act,
     ) -> Done:
-        """Run an operation on the newest register, and store what it changes; raises ServiceError.
+        """Run an operation on the newest identity store, and store its change; raises ServiceError.
 
-        The newest register also says who asks, and what he may do: he can have lost his rights since he asked.
+        The caller is authenticated and authorized again, because its permissions may have changed since the first
+        check.
         """
 
         def change() -> Done:
@@ -248,7 +246,7 @@ class IdentityRequests:
         return done
 
     def _claim(self, signed: AuthenticationRequest, service: str, now: int) -> Claimed:
-        """Return what a request claims of who signed it; raises ServiceError."""
+        """Parse the request's signature without verifying it; raises ServiceError."""
         with _about_caller():
             return claimed(signed, self._templates[service], now)
 
@@ -261,7 +259,7 @@ class IdentityRequests:
         credentials: SealedCredentials,
         signing_keys: SigningKeys,
     ) -> Asked:
-        """Return what an operation is given, as these credentials say; raises ServiceError."""
+        """Authenticate the caller, and return the operation's context; raises ServiceError."""
         context = _context(signed, now)
         caller = None if claim is None else _caller(claim, signing_keys, context, now)
         index = credentials.index
@@ -278,7 +276,7 @@ class IdentityRequests:
         )
 
     def _judge(self, caller: Caller | None, now: int, judged: dict[str, Mapping[str, str]]) -> Judge:
-        """Return what judges the caller, and leaves the last resource in ``judged``."""
+        """Return a function that authorizes the caller, and saves the last resource for the audit trail."""
 
         def judge(
             action: str,
@@ -289,20 +287,22 @@ class IdentityRequests:
         ) -> None:
             judged.clear()
             judged[resource] = {}
-            asked = _evaluated(caller, action, resource, context, visitor)
-            if policy is None and asked.resource_account != asked.principal.account:
-                require(ImplicitDeny(PolicyKind.KEY), asked)
+            request = _evaluated(caller, action, resource, context, visitor)
+            if policy is None and request.resource_account != request.principal.account:
+                require(ImplicitDeny(PolicyKind.KEY), request)
             attached = () if caller is None else attached_policies(caller.attached, caller.account_policies)
             identity = tuple([_compiled(text, kind) for kind, text in attached])
-            # A visitor has no account: that of the role pays for its trust policy.
-            account = asked.principal.account or asked.resource_account
-            decision = self._throttle.run(account, now, lambda budget: evaluate(asked, policy, identity, budget=budget))
-            require(decision, asked)
+            # A federated principal has no account, so the role's account is charged for evaluating its trust policy.
+            account = request.principal.account or request.resource_account
+            decision = self._throttle.run(
+                account, now, lambda budget: evaluate(request, policy, identity, budget=budget)
+            )
+            require(decision, request)
 
         return judge
 
     def _content(self, done: Done) -> Mapping[str, rendering.Content] | None:
-        """Return the result of an operation, with the credentials of its session if there is one."""
+        """Return the operation's result, with the credentials of its new session if it has one."""
         if done.session is None:
             return done.content
         return {"Credentials": self._temporary_credentials(done.session), **(done.content or {})}
@@ -321,9 +321,9 @@ async def _not_fetched(_: str) -> bool:
 
 
 def _require_form_alone(signed: AuthenticationRequest) -> None:
-    """Raise ServiceError if anything but the body says what is asked.
+    """Raise ServiceError if the request has a query string or an X-Amz-Target header.
 
-    Parameters in the URL could restrict it. With a target, the signature would be one for AWS KMS.
+    Query parameters might be meant to restrict the request. With a target, the signature would be valid for KMS.
     """
     if signed.query:
         raise decoding.invalid("Parameters belong into the body of the request, not into its URL.")
@@ -332,10 +332,10 @@ def _require_form_alone(signed: AuthenticationRequest) -> None:
 
 
 def _refuse_denied(operation: IdentityOperation, asked: Asked, parameters: Shape) -> None:
-    """Raise ServiceError AccessDenied for a caller who may not do this, before the register is locked for him.
+    """Raise ServiceError AccessDenied for an unauthorized caller before the identity store is locked.
 
-    Otherwise anybody with an access key could hold up those who change the register. Other errors can come from a
-    register that is not the newest.
+    Otherwise anyone with an access key could delay changes by others. Other errors are ignored, because they may come
+    from an outdated version of the store.
     """
     try:
         operation.run(asked, parameters)
@@ -346,7 +346,7 @@ def _refuse_denied(operation: IdentityOperation, asked: Asked, parameters: Shape
 
 @contextmanager
 def _about_caller() -> Iterator[None]:
-    """Give errors about who signed a request their names in the query protocol."""
+    """Convert the codes of authentication errors to their names in the query protocol."""
     try:
         yield
     except ServiceError as error:
@@ -354,7 +354,7 @@ def _about_caller() -> Iterator[None]:
 
 
 def _caller(claim: Claimed, signing_keys: SigningKeys, connection: Mapping[str, Values], now: int) -> Caller:
-    """Return who signed a request; raises ServiceError."""
+    """Verify the signature and return the caller; raises ServiceError."""
     authorization = claim.template.authorization
     with _about_caller():
         credential = signing_keys.signer(claim, now)
@@ -378,7 +378,7 @@ def _caller(claim: Claimed, signing_keys: SigningKeys, connection: Mapping[str, 
 def _evaluated(
     caller: Caller | None, action: str, resource: str, context: Mapping[str, Values], visitor: Principal | None
 ) -> EvaluationRequest:
-    """Return what policies are to judge; raises ServiceError AccessDenied if there is nobody to judge."""
+    """Return the request for policy evaluation; raises ServiceError AccessDenied if there is no principal."""
     values: dict[str, Values] = {**context}
     if caller is not None:
         visitor, values = caller_of(caller.principal, caller.attached), {**caller.context, **context}
@@ -394,14 +394,14 @@ def _evaluated(
 
 
 def _context(signed: AuthenticationRequest, now: int) -> dict[str, Values]:
-    """Return the condition keys that follow from the connection and the time; raises ServiceError."""
+    """Return the condition keys that derive from the connection and the time; raises ServiceError."""
     headers = headers_of(signed.names)
     agent = headers.read((*headers.each_once(signed.values), None))[_USER_AGENT]
     return {**of_connection(signed.source, agent, secure=signed.secure), **of_time(now)}
 
 
 def _standing(action: str, asked: Asked, service: OperatorId) -> StandingClaims:
-    """Return who asks, from where and for what, as the trail has it. Whoever has not signed shows it later."""
+    """Return the caller, source and action for the audit trail. An unsigned request's caller is added later."""
     caller = asked.caller
     if caller is None:
         return StandingClaims("", "", "", action, service, _texts(asked.context))
@@ -416,7 +416,7 @@ def _texts(context: Mapping[str, Values]) -> dict[str, str]:
 
 
 def _of_session(act: Act, session: StsSession, events: Iterable[TrailEvent]) -> Act:
-    """Return what the trail has of a new session. A token of an identity provider shows who asked for it."""
+    """Return the audit event for a new session. For an unsigned request, the caller is the token's subject."""
     standing = act.standing
     if not standing.principal:
         standing = replace(standing, principal=session.origin, account=session.arn.split(":")[4])

@@ -1,6 +1,7 @@
-"""Keeps the fetched keys of identity providers up to date.
+"""Keeps the fetched public keys of identity providers up to date.
 
-They are fetched every quarter of an hour, and when a token comes whose key is unknown: issuers use new keys at once.
+Keys are fetched every 15 minutes. They are also fetched when a token names an unknown key, because issuers start using
+new keys immediately.
 """
 
 import asyncio
@@ -15,13 +16,13 @@ from keystead.errors import PeerUnavailable
 from keystead.services.authentication.error_reporting import report_errors
 
 AGE: Final = 900.0
-"""Seconds after which keys are fetched again, so that withdrawn ones are refused."""
+"""Keys are fetched again after this time, so that withdrawn keys stop being accepted."""
 RETRY: Final = 5.0
-"""The same after a failure, and for an issuer without keys, such as one that was removed and registered again."""
+"""The interval after a failure, and for an issuer without keys, such as one that was registered again."""
 PAUSE: Final = 10.0
-"""Seconds in which tokens have keys fetched once. Anybody can send some with unknown keys."""
+"""Tokens trigger at most one fetch in this time, because anyone can send tokens with unknown keys."""
 MOST_WAITING: Final = 16
-"""Limit for the requests that wait for keys, so that strangers cannot hold up others with them."""
+"""Limit for requests that wait for a fetch, so that unauthenticated callers cannot block other requests."""
 _LOOK: Final = 1.0
 
 
@@ -32,7 +33,7 @@ class _Attempt(msgspec.Struct):
 
 
 class IssuerKeys:
-    """Fetches keys for one process. Owned by one event loop."""
+    """Fetches the keys of identity providers for one process. Owned by one event loop."""
 
     def __init__(
         self,
@@ -41,24 +42,24 @@ class IssuerKeys:
         store: Callable[[str, tuple[IssuerKey, ...]], Awaitable[None]],
         report: Callable[[str], object],
     ) -> None:
-        """``issuers`` returns those that are registered, and ``fetch`` the key set of the one with a URL.
+        """``issuers`` returns the registered issuers, and ``fetch`` downloads the key set for an issuer's URL.
 
-        ``store`` changes the register. Both may raise KeysteadError or OSError.
+        ``store`` writes keys to the identity store. ``fetch`` and ``store`` may raise KeysteadError or OSError.
         """
         self._issuers = issuers
         self._fetch = fetch
         self._store = store
         self._report = report
         self._attempts: dict[str, _Attempt] = {}
-        """The last one for each URL."""
+        """The latest attempt for each URL."""
         self._sought: dict[str, float] = {}
-        """When a token last had keys fetched, by URL."""
+        """When a token last triggered a fetch, by URL."""
         self._waiting = 0
 
     async def seek(self, url: str) -> bool:
-        """Have the keys of an issuer fetched because one is unknown, and return whether they may be others now.
+        """Fetch an issuer's keys because a token names an unknown one; return whether they may have changed.
 
-        Raises PeerUnavailable if they cannot be fetched, or if too many requests wait for keys.
+        Raises PeerUnavailable if the fetch fails, or if too many requests are waiting for keys.
         """
         if url not in self._fetched():
             return False
@@ -93,7 +94,7 @@ class IssuerKeys:
         return True
 
     def _fetched(self) -> dict[str, tuple[IssuerKey, ...]]:
-        """Return the present keys that were fetched, by URL."""
+        """Return the current keys of the issuers whose keys are fetched, by URL."""
         return {one.url: one.keys for one in self._issuers() if one.is_fetched}
 
     def _is_due(self, url: str, *, has_keys: bool) -> bool:
@@ -104,7 +105,7 @@ class IssuerKeys:
         return attempt.over.is_set() and asyncio.get_running_loop().time() >= attempt.begun + age
 
     async def _renew(self, url: str) -> _Attempt:
-        """Fetch the keys of an issuer, and store them if they are others."""
+        """Fetch an issuer's keys, and store them if they have changed."""
         attempt = self._attempts[url] = _Attempt(asyncio.get_running_loop().time(), asyncio.Event())
         try:
             with report_errors(lambda reason: self._report(f"{url}: {reason}")):

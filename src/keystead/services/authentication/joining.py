@@ -1,4 +1,4 @@
-"""Gets the register and its key for a new host, from the authentication services of others."""
+"""Obtains the identity store and its key for a new host from the authentication services of other hosts."""
 
 import asyncio
 import time
@@ -16,20 +16,19 @@ from keystead.services.authentication.store_codec import StoreCodec
 from keystead.transport.register_key_client import RegisterClient
 
 LOOK: Final = 1.0
-"""Seconds between two questions to other hosts."""
 
 
 class RegisterClients:
     """Clients of the authentication services on other hosts."""
 
     def __init__(self, addresses: Callable[[], Collection[str]], client: Callable[[str], RegisterClient]) -> None:
-        """``addresses`` returns those of the present services, or raises OperatorError."""
+        """``addresses`` returns the addresses of the currently configured peers, or raises OperatorError."""
         self._addresses = addresses
         self._client = client
         self._clients: dict[str, RegisterClient] = {}
 
     def present(self) -> Mapping[str, RegisterClient]:
-        """Return a client for each present service, by address; raises OperatorError."""
+        """Return a client for each configured peer, by address, and close the others; raises OperatorError."""
         addresses = self._addresses()
         for gone in self._clients.keys() - set(addresses):
             self._clients.pop(gone).close()
@@ -47,9 +46,9 @@ class RegisterClients:
 async def obtain_register(
     disk: Disk, others: RegisterClients, domain: DomainDirectory, report: Callable[..., object]
 ) -> None:
-    """On a new host, wait until another one gives the register and its key; ``report`` logs why none does.
+    """On a new host, wait until a peer supplies the identity store and its key; ``report`` logs each failure.
 
-    The first host has no other one to ask, and makes both.
+    The first host has no peers, and returns at once to create both itself.
     """
     while not has_register(disk):
         clients = others.present()
@@ -66,7 +65,7 @@ async def obtain_register(
             except (PeerUnavailable, Refusal) as error:
                 report("register_key_awaited", address=address, reason=str(error))
             else:
-                # The register first, so that the service knows users from the start.
+                # The store is written before its key, so that the service never starts without its users.
                 disk.write(sealed_file(CREDENTIALS), given.sealed)
                 disk.write(key_files(CREDENTIALS)[0], bytes(given.key.view))
                 return
@@ -74,11 +73,11 @@ async def obtain_register(
 
 
 def wait_for_register(disk: Disk) -> None:
-    """Return once another process of this host has the register."""
+    """Wait until another process on this host has obtained the identity store."""
     while not has_register(disk):
         time.sleep(LOOK)
 
 
 def has_register(disk: Disk) -> bool:
-    """Return whether this host has the register, or at least its key."""
+    """Whether this host has the identity store, or at least its key."""
     return any(map(disk.read, key_files(CREDENTIALS)))

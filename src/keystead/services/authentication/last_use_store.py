@@ -25,13 +25,13 @@ from keystead.persistence.engine import opened
 from keystead.persistence.shared_last_uses import read_last_uses, replace_last_uses
 
 DIRECTORY_NAME: Final = "last-used"
-"""A directory of its own, so that its lock is not that of the identity store."""
+"""A separate directory, so that its lock is independent of the identity store's."""
 FILE_NAME: Final = "uses"
 SYNC_INTERVAL_SECONDS: Final = 10.0
 
 
 class LastUseStore:
-    """Keeps one process's tracker, the host's file and the shared database equal. It needs an event loop of its own."""
+    """Synchronizes one process's tracker with the host's file and the shared database. Needs its own event loop."""
 
     def __init__(
         self,
@@ -41,7 +41,7 @@ class LastUseStore:
         format_level: Callable[[], int],
         report: Callable[[str], None],
     ) -> None:
-        """``identities`` returns those that exist now. ``report`` is called with each problem."""
+        """``identities`` returns the current identities. ``report`` is called with each problem."""
         self._tracker = tracker
         self._identities = identities
         self._open_disk = open_disk

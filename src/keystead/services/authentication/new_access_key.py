@@ -1,4 +1,4 @@
-"""Makes access keys, here and on their owners' machines."""
+"""Generates access keys and unique ids, in the authentication service and on signers' own machines."""
 
 from typing import Final
 
@@ -13,7 +13,7 @@ _SECRET_LENGTH: Final = 40
 
 
 def new_access_key(prefix: str, randomness: Randomness) -> AccessKey:
-    """Return a random access key: ``AKIA`` for a long-term one, ``ASIA`` for a session's."""
+    """Return a random access key with the prefix ``AKIA`` (long-term) or ``ASIA`` (session)."""
     with Secret.random(_SECRET_LENGTH, randomness) as drawn:
         secret = _random_text(drawn.view, _BASE64_ALPHABET).encode("ascii")
     return AccessKey(new_id(prefix, randomness), secret)
@@ -25,5 +25,5 @@ def new_id(prefix: str, randomness: Randomness) -> str:
 
 
 def _random_text(drawn: bytes | memoryview, alphabet: str) -> str:
-    """Return a character for each random byte; the alphabets have sizes that divide 256, so none is likelier."""
+    """Map each random byte to a character. The alphabet sizes divide 256, so there is no bias."""
     return "".join([alphabet[byte % len(alphabet)] for byte in drawn])

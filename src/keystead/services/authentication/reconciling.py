@@ -33,11 +33,11 @@ class StoreReconciler:
         self._announce_merge = announce_merge
 
     def connect(self, database: Database, went_back: Callable[[], None] = lambda: None) -> SharedRegister:
-        """Return the store's row in a database; ``went_back`` is called if the row lacks changes of this host."""
+        """Return the store's row in the database; ``on_rollback`` is called if the row lacks this host's changes."""
         return SharedRegister(database, CREDENTIALS, self._credentials.file, went_back, self._reconcile_with_database)
 
     def reconcile_with_host(self, sealed: bytes, key: Secret | None) -> None:
-        """Take the changes of another host, which gives the ``key`` if it is another one; raises Refusal, OSError."""
+        """Apply a peer's changes. ``key`` is the peer's key if it differs from ours. Raises Refusal, OSError."""
         self._reconcile(sealed, key, prefers_other=False)
 
     def _reconcile_with_database(self, sealed: bytes) -> None:
@@ -71,7 +71,7 @@ class StoreReconciler:
         sealed = self._credentials.seal(merged.stored, generation, new_key)
         after = self._credentials.opened(sealed, new_key)
         self._announce_merge(Merge(own, after, sealed, generation, merged.conflicts))
-        # On this host first, unlike a change: the revocations must hold even if the database stays away.
+        # On this host first, unlike a change: the revocations must hold even if the database is down.
         self._credentials.file.put(sealed, new_key)
 
 

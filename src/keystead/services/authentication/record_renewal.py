@@ -1,4 +1,4 @@
-"""Seals the records of buckets under the newest key, for the storage services that keep them."""
+"""Reseals bucket records under the newest key, for the storage services that store them."""
 
 from collections.abc import Callable
 
@@ -10,19 +10,20 @@ from keystead.identifiers import OperatorId
 
 
 class RecordRenewalHandler:
-    """Answers storage services, and remembers what they tell. Owned by one thread."""
+    """Reseals records for storage services, and tracks the progress that they report. Owned by one thread."""
 
     def __init__(self, keys: Callable[[], SealingKeys], randomness: Randomness) -> None:
-        """``keys`` returns those of buckets."""
+        """``keys`` returns the keys that seal bucket records."""
         self._keys = keys
         self._randomness = randomness
         self.told: dict[OperatorId, int] = {}
-        """The generation under which all records of a storage service rest, since the start."""
+        """For each storage service that has reported since startup, the oldest key generation that its records need."""
 
     def renew(self, request: RenewRecords, operator: OperatorId) -> RenewedRecords:
-        """Return the records that replace those of the request.
+        """Return the replacements for the records in the request.
 
-        What a storage service tells only decides when a former key ends, without which its own records would be lost.
+        The reported generation only determines when an old key is dropped, so a false report loses only the storage
+        service's own records.
         """
         keys = self._keys()
         self.told[operator] = min(request.generation, keys[0].generation)

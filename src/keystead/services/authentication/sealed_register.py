@@ -1,4 +1,4 @@
-"""The file with the register of identities: loads, stores and shares it in the format that it has."""
+"""Reads and writes the sealed file of the identity store, in whichever format that file has."""
 
 from collections.abc import Callable, Iterable
 from typing import Final
@@ -18,7 +18,7 @@ from keystead.services.authentication.store_codec import StoreCodec, encode_stor
 
 
 def open_store(sealed: bytes, key: Secret, codec: StoreCodec) -> StoredRegister:
-    """Return the register in a sealed file; raises FormatError or SealError unless a service could run on it."""
+    """Decrypt and decode a sealed store; raises FormatError or SealError unless the service could run on it."""
     content = opened(sealed, key, Label.CREDENTIALS)
     if names_key(sealed):
         return codec.decode(content)
@@ -28,13 +28,13 @@ def open_store(sealed: bytes, key: Secret, codec: StoreCodec) -> StoredRegister:
         raise FormatError("not a register of identities") from None
     if not all(map(is_valid_identity, identities)):
         raise FormatError("the register of identities has a malformed entry")
-    # Before it had keys of its own, the key of the file was used for everything.
+    # In the legacy format, the file's key also seals sessions and bucket records.
     only = (SealingKey(1, bytes(key.view)),)
     return StoredRegister(identities, only, only)
 
 
 class SealedRegister:
-    """The register in its file (``spec/register.md``, section 2)."""
+    """The file that holds the identity store (``spec/register.md``, section 2)."""
 
     def __init__(
         self,
@@ -54,22 +54,22 @@ class SealedRegister:
         self._codec = codec
         self._cache_version = cache_version
         self.completed: Callable[[StoredRegister], StoredRegister] = lambda stored: stored
-        """Called with each register that is about to be stored; returns it with what others add."""
+        """Called with each version before it is stored, to add its history and the end of the audit trail."""
         self.file: Final = SealedFile(disk, "credentials", Label.CREDENTIALS, randomness, keyed=True)
 
     def opened(self, sealed: bytes, key: Secret | None = None) -> StoredRegister:
-        """Return the register in a sealed file, whose ``key`` this host may lack; raises FormatError, SealError."""
+        """Decrypt and decode a sealed store, with ``key`` if this host lacks it; raises FormatError, SealError."""
         return open_store(sealed, key or self.file.key_of(sealed), self._codec)
 
     def seal(self, stored: StoredRegister, generation: int, new_key: Secret | None) -> bytes:
-        """Return the file for a register, under the present key or a new one; raises as ``store`` does."""
+        """Seal a store under the current key or a new one, without writing it; raises as ``store`` does."""
         has_keys = new_key is not None or self.file.is_keyed(self.file.sealed)
         return self.file.seal(encode_store(stored) if has_keys else released_form(stored), generation, new_key)
 
     def store(self, stored: StoredRegister) -> None:
-        """Write the register, durably.
+        """Write the store durably.
 
-        Raises NeedsHigherLevel if it has no keys of its own yet, and version 0.2 could not read what it is to contain.
+        Raises NeedsHigherLevel if the file still has the legacy format and version 0.2 could not read the new content.
         """
         has_keys = self.file.is_keyed(self.file.sealed)
         stored = self.completed(stored)
@@ -90,10 +90,10 @@ class SealedRegister:
         end_sessions: bool = False,
         after: int = 0,
     ) -> None:
-        """Write the register with new keys for these purposes, durably.
+        """Durably write the store with new sealing keys for these purposes. The directory must be locked.
 
-        The directory must be locked. A register that has no keys of its own yet gets all of them. With a new key of the
-        register, its generation is higher than ``after``.
+        A store in the legacy format gets new keys for all purposes. If the file's own key is replaced, the new
+        generation is above ``after``.
         """
         chosen = frozenset(purposes if self.file.is_keyed(self.file.sealed) else Purpose)
         stored = self.completed(stored)
@@ -104,12 +104,12 @@ class SealedRegister:
             self.file.save(encode_store(changed))
 
     def renew_session_key(self, stored: StoredRegister, now: int) -> None:
-        """Write the register with another key of sessions, durably. The directory must be locked."""
+        """Durably write the store with a new key for session tokens. The directory must be locked."""
         changed = sealing_keys.with_new_session_key(self.completed(stored), self._new_secret(), now)
         self.file.save(encode_store(changed))
 
     def create_empty(self) -> StoredRegister:
-        """Return the register of a new installation, which has only keys."""
+        """Return the store of a new installation, which contains only sealing keys."""
         sessions, buckets, key_stores = ((SealingKey(1, self._new_secret()),) for _ in range(3))
         return StoredRegister((), sessions, buckets, key_store_keys=key_stores)
 

@@ -1,6 +1,6 @@
-"""Handles the connections of front ends: challenge, introduction, then batches of requests and verdicts.
+"""Handles connections to the authentication service: a challenge, an introduction, then requests and responses.
 
-Identity services introduce themselves alike, and then send requests one by one.
+Front ends and storage services send batches of requests. Identity services send one request per message.
 """
 
 import asyncio
@@ -25,11 +25,11 @@ from keystead.services.authentication.identity_requests import IdentityRequests
 from keystead.services.authentication.storage_requests import StorageAuthorizer
 
 _MOST_UNANSWERED: Final = 256
-"""Requests on one connection that are answered at the same time."""
+"""Limit for the unfinished requests on one connection."""
 
 
 class ModuleSession(Protocol):
-    """Has the current session with one region's modules."""
+    """Provides the current session with one region's security modules."""
 
     @property
     def current_session(self) -> Session | None:
@@ -37,7 +37,7 @@ class ModuleSession(Protocol):
 
 
 class SessionVouching:
-    """Derives the proof key of each region's session, once for each session."""
+    """Derives a voucher from each region's module session, once per session."""
 
     def __init__(self, sessions: Mapping[Region, ModuleSession]) -> None:
         """``sessions`` has the regions in the order of their vouchers."""
@@ -84,7 +84,7 @@ class Vouching(Protocol):
 
 
 class FrontEndConnection(ChannelHandler):
-    """One front end's connection. Violations of the protocol close it."""
+    """A connection from a front end or another service. Any protocol violation closes it."""
 
     def __init__(
         self,
@@ -97,7 +97,7 @@ class FrontEndConnection(ChannelHandler):
         randomness: Randomness,
         identity: IdentityRequests | None = None,
     ) -> None:
-        """``state`` returns the newest state of the domain; ``identity`` answers identity services."""
+        """``state`` returns the newest state of the domain; ``identity`` handles STS and IAM requests."""
         self._delayed: list[authentication.Batch | authentication.StorageBatch] = []
         self._handover = handover
         self._authenticator = authenticator
@@ -117,7 +117,7 @@ class FrontEndConnection(ChannelHandler):
         channel.send(authentication.encode(authentication.Challenge(self._nonce)))
 
     def received(self, message: Buffer) -> None:
-        """Answer an introduction or a batch; close the channel at anything else."""
+        """Dispatch a message, and close the channel if it is malformed or not permitted."""
         channel = self._channel
         if channel is None:
             return
@@ -146,7 +146,7 @@ class FrontEndConnection(ChannelHandler):
     def _handed_over(
         self, request: authentication.RegisterKeyRequest | authentication.KeyStoreKeysRequest
     ) -> authentication.RegisterKey | authentication.KeyStoreKeys:
-        """Return what another service of the domain gets, which signs each request instead of an introduction."""
+        """Respond to a request for keys. Such a request carries its own signature and needs no introduction."""
         if isinstance(request, authentication.RegisterKeyRequest):
             return self._handover.key_alone(request, self._nonce)
         return self._handover.key_store_keys(request, self._nonce)
@@ -160,7 +160,7 @@ class FrontEndConnection(ChannelHandler):
             channel.send(authentication.encode(response))
 
     def _start_task(self, work: Coroutine[object, object, None]) -> None:
-        """Finish a request later; raises NotPermitted if too many are unfinished."""
+        """Finish a request in the background; raises NotPermitted if too many are pending."""
         if len(self._answering) >= _MOST_UNANSWERED:
             work.close()
             raise NotPermitted("too many unanswered requests")
@@ -169,7 +169,7 @@ class FrontEndConnection(ChannelHandler):
         task.add_done_callback(self._answering.discard)
 
     def _answer_batch(self, batch: authentication.Batch | authentication.StorageBatch, channel: Channel) -> None:
-        """Send the verdicts, unless a request names credentials that only a newer register may have."""
+        """Send the verdicts, or delay the batch if it names credentials that only a newer store may contain."""
         self._introduced_operator(Permission.SERVE)
         credentials = self._authenticator.credentials
         if not self._delayed:  # verdicts go out in order
@@ -209,7 +209,7 @@ class FrontEndConnection(ChannelHandler):
         self._audience = operator.id
 
     def _introduced_operator(self, permission: Permission) -> OperatorId:
-        """Return the operator of the connection, which must have this permission now."""
+        """Return the connection's operator; raises a Refusal unless it currently has this permission."""
         if self._audience is None:
             raise SessionError("a front end introduces itself first")
         operator = self._state().operator(self._audience)
@@ -218,7 +218,6 @@ class FrontEndConnection(ChannelHandler):
         return self._audience
 
     def _answer(self, request: authentication.IdentityRequest) -> None:
-        """Answer a request of an identity service, now or later."""
         self._introduced_operator(Permission.IDENTIFY)
         if self._identity is None:
             raise NotPermitted("no requests of identity services")

@@ -11,7 +11,7 @@ from keystead.primitives.labels import Label
 from keystead.primitives.sealing import NONCE, seal, unseal
 
 _FIRST: Final = b"\x01"
-"""Format of tokens under the key of generation 1, which is the only one of versions 0.1 and 0.2."""
+"""The format of tokens sealed under key generation 1, the only generation in versions 0.1 and 0.2."""
 _LATER: Final = b"\x02"
 _GENERATION: Final = 4
 
@@ -24,7 +24,7 @@ class OpenedToken(NamedTuple):
 
 
 def seal_session(session: StsSession, keys: SealingKeys, randomness: Randomness) -> str:
-    """Return the session's token under the newest key, as text for a header."""
+    """Seal a session under the newest key, and return the token in Base64."""
     key = keys[0]
     header = _FIRST if key.generation == 1 else _LATER + key.generation.to_bytes(_GENERATION, "big")
     nonce = randomness.token(NONCE)
@@ -33,7 +33,7 @@ def seal_session(session: StsSession, keys: SealingKeys, randomness: Randomness)
 
 
 def open_session(token: bytes, keys: SealingKeys) -> OpenedToken:
-    """Return the session of a token, even if it has expired; raises FormatError, SealError."""
+    """Decrypt a token, even if its session has expired; raises FormatError, SealError."""
     try:
         content = b64decode(token, validate=True)
     except ValueError:

@@ -1,6 +1,6 @@
-"""Keeps this host's register as new as that of the database and of other hosts (``spec/register.md``, section 6).
+"""Synchronizes this host's identity store with the database and other hosts (``spec/register.md``, section 6).
 
-None of them is trusted: a register counts only if it opens, and never replaces one with changes that it lacks.
+Neither source is trusted. A version is accepted only if it decrypts, and never replaces one whose changes it lacks.
 """
 
 import asyncio
@@ -26,15 +26,15 @@ from keystead.services.authentication.reconciling import Merge, StoreReconciler
 from keystead.transport.register_key_client import NewerRegister, RegisterClient
 
 _LOOK_AT_DATABASE: Final = 0.5
-"""Seconds between two looks, so that every host refuses a removed principal within one second."""
+"""Short enough that every host rejects a removed principal within one second."""
 _PATIENCE: Final = 20
-"""Looks at the database within which another host should have given the key of a newer register."""
+"""Number of polls to wait for a peer to supply the key of a newer identity store."""
 _MAX_REPORTED_CONFLICTS: Final = 20
-"""In the log. The audit trail has all of them."""
+"""Limit for the log message. The audit trail lists all conflicts."""
 
 
 class RegisterSharing:
-    """Shares the register of a running service. It reads whole files, so it needs an event loop of its own."""
+    """Synchronizes the identity store of a running service. It reads whole files, so it needs its own event loop."""
 
     def __init__(
         self,
@@ -52,12 +52,12 @@ class RegisterSharing:
         self._looks_without_key = 0
         self.file: Final = credentials.file
         self.lacks_key = False
-        """Whether the database has a newer register under a key that no other host gives."""
+        """Whether the database has a newer store under a key that no peer has supplied."""
         self.went_back = 0
-        """How often the database had an older register than this host. Changes are in the database first."""
+        """How often the database had an older store than this host, although changes reach the database first."""
 
     async def run(self, database: str, others: RegisterClients) -> None:
-        """Share the register until cancelled, through the database with this URL and with the ``others`` directly."""
+        """Synchronize until cancelled, through the database at this URL and directly with the peers."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._follow_database(database))
             tasks.create_task(self._follow_hosts(others))
@@ -72,16 +72,16 @@ class RegisterSharing:
         with closing(others):
             while True:
                 await asyncio.sleep(LOOK)
-                with suppress(OperatorError):  # whoever follows the configuration reports it
+                with suppress(OperatorError):  # the task that reloads the configuration reports it
                     await self.look_at_hosts(list(others.present().values()))
 
     def note_older(self) -> None:
-        """Report that the database has an older register than this host."""
+        """Count and report that the database has an older store than this host."""
         self.went_back += 1
         self._report("the database has an older register than this host, which refuses it and stores the newest again")
 
     async def look_at_database(self, database: Database) -> None:
-        """Take the changes in the database that this host lacks, and give it those that it lacks."""
+        """Apply the database's changes that this host lacks, and publish those that the database lacks."""
         with report_errors(self._report), self._lock() as is_locked:
             if not is_locked:
                 return
@@ -98,7 +98,7 @@ class RegisterSharing:
                     self._report(f"{error}: no host gives it. See keystead principal reinstate")
 
     async def look_at_hosts(self, clients: Sequence[RegisterClient]) -> None:
-        """Take the changes of other hosts that this one lacks."""
+        """Apply the changes of other hosts that this host lacks."""
         with report_errors(self._report):
             sealed, key = self.file.current()
             generation, known = self.file.generation_of(sealed), key_id(key)
@@ -129,7 +129,7 @@ class RegisterSharing:
 
     @contextmanager
     def _lock(self) -> Iterator[bool]:
-        """Lock the register for the block; return False if a command has locked it."""
+        """Lock the store for the block; yield False if a command or another thread holds the lock."""
         try:
             self._disk.hold()
         except OperatorError:
@@ -144,10 +144,10 @@ class RegisterSharing:
 def is_current(
     keys: StoredRegister, own: OperatorId, state: DomainState, renewed: Mapping[OperatorId, int], now: int
 ) -> bool:
-    """Whether the register needs no change, neither because of other services nor of time.
+    """Whether the store's key holders and sealing keys need no update.
 
-    ``renewed`` has the generation under which the records of storage services rest, as far as they told. A service that
-    has left, whose ``own`` operator may not vouch any more, changes nothing: nobody would take new keys from it.
+    ``storage_generations`` has the key generations that storage services have reported. If this service has been
+    removed from the domain, the result is always True, because no peer would accept new keys from it.
     """
     if own not in _vouching(state):
         return True
@@ -155,7 +155,7 @@ def is_current(
 
 
 def following(keys: StoredRegister, state: DomainState, renewed: Mapping[OperatorId, int], now: int) -> StoredRegister:
-    """Return what the register should say of the other services of the domain, and of the age of its keys."""
+    """Return the store with its key holders, storage generations and sealing key ages brought up to date."""
     holders = sealing_keys.holders_at(state.version, _vouching(state), keys.holders)
     dated = sealing_keys.with_dated_session_keys(replace(keys, holders=holders), now)
     return sealing_keys.with_storage(dated, renewed, state.former, now)
@@ -168,9 +168,9 @@ def _vouching(state: DomainState) -> list[OperatorId]:
 def follow_domain(
     credentials: SealedCredentials, own: OperatorId, state: DomainState, renewed: Mapping[OperatorId, int], now: int
 ) -> bool:
-    """Bring the register up to date with the domain; return whether a service has left, and all keys are new.
+    """Update the store to match the domain; return whether all keys were replaced because a service left.
 
-    The register must be locked by ``changing``. Raises RepositoryError, Refusal.
+    The store must be locked by ``lock_for_change``. Raises RepositoryError, Refusal.
     """
     before = credentials.keys
     if not credentials.has_own_keys or is_current(before, own, state, renewed, now):
@@ -191,10 +191,10 @@ async def follow_other_services(
     replaced: Callable[[], object],
     report: Callable[[str], object],
 ) -> None:
-    """Keep the register up to date with the services of the domain, until cancelled.
+    """Keep the store's key holders and sealing keys in step with the domain, until cancelled.
 
-    When an authentication service leaves, this replaces the keys, and calls ``replaced``. ``own`` and ``renewed`` are
-    as in ``is_current``; ``change`` locks the register and returns the newest one.
+    When an authentication service leaves the domain, this replaces all keys and calls ``on_keys_replaced``.
+    ``lock_store`` locks the store and yields its newest version.
     """
 
     def follow() -> bool:
@@ -203,7 +203,7 @@ async def follow_other_services(
 
     while True:
         await asyncio.sleep(LOOK)
-        # After these two errors another host was faster, whose register comes next.
+        # These two errors mean that another host won the race. Its version arrives with the next poll.
         with report_errors(report), suppress(ConflictError, UnknownSealingKey):
             is_settled = is_current(credentials.keys, own, state(), renewed, clock.now())
             # On a thread of its own, like a command: it waits for the lock and the database.

@@ -24,7 +24,7 @@ from keystead.primitives.secret import Secret
 from keystead.services.authentication.session_tokens import open_session
 
 _MAX_CACHED_CREDENTIALS: Final = 4_096
-"""For long-term access keys, and again for sessions."""
+"""Applies separately to long-term access keys and to sessions."""
 
 
 class AccessKeyHolder(msgspec.Struct, frozen=True, eq=False):
@@ -37,7 +37,7 @@ class AccessKeyHolder(msgspec.Struct, frozen=True, eq=False):
     """Policy condition keys that depend on the credential."""
     account_policies: tuple[str, ...]
     default_key: str = ""
-    """Its own default key, or else that of its account."""
+    """The holder's default key, or else its account's."""
 
 
 class Credential(msgspec.Struct, frozen=True, kw_only=True):
@@ -76,7 +76,7 @@ class CredentialSnapshot:
         self.stored: Final[StoredRegister] = stored
         self.index: Final[StoreIndex] = index.apply_change(before, stored)
         self.keys: Final = replace(stored, identities=())
-        """All that the store contains beside identities."""
+        """All fields of the store except the identities."""
         self.key_owners: Final[dict[str, Identity]] = find_splice(before.identities, stored.identities).apply_to_dict(
             {} if previous is None else previous.key_owners,
             lambda identity: [(key.id, identity) for key in identity.keys if key.active],
@@ -93,7 +93,7 @@ class CredentialSnapshot:
         return found if found is not None and found.access_key_id == access_key_id else None
 
     def account_policies(self, account: AccountId) -> tuple[str, ...]:
-        """Return the policies that limit all principals of an account, as JSON."""
+        """Return the service control policies of an account, as JSON."""
         root = self.index.root_users.get(account)
         return () if root is None else resolved(root, self.index.policy_texts).policies
 

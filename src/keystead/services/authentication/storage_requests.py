@@ -1,7 +1,7 @@
-"""Judges requests to the storage service, and proves the key requests that follow from them.
+"""Authenticates and authorizes S3 requests, and creates proofs for the KMS requests that they need.
 
-The storage service has no right of its own to use a key. What it may do with one is in the proofs that it gets here,
-for each signed request of a customer (``spec/storage-service.md``).
+The storage service has no permission of its own to use a key. It can use one only with the proofs that it gets here for
+each signed customer request (``spec/storage-service.md``).
 """
 
 from collections import Counter
@@ -45,25 +45,23 @@ from keystead.services.authentication.record_renewal import RecordRenewalHandler
 from keystead.services.authentication.snapshot import Credential
 
 _LONGEST_BODY: Final = 86_400_000
-"""Milliseconds after which chunks of a request's body are still verified. Nothing else is granted by then."""
+"""How long after signing a request's body chunks are still verified. Such a late check grants nothing else."""
 _LONGEST_POLICY: Final = 20_480
-"""Bytes of a bucket's policy, as in Amazon S3."""
+"""The same limit as in Amazon S3."""
 _POLICIES: Final = 1_024
-"""Limit for compiled policies in the cache."""
 _CREATE: Final = "CreateBucket"
 _WITHOUT_BUCKET: Final = (_CREATE, "ListBuckets")
 _EXPECTED_OWNERS: Final = ("x-amz-expected-bucket-owner", "x-amz-source-expected-bucket-owner")
-"""Headers with the accounts that must own the bucket and the one to copy from."""
+"""Headers that name the account which must own the target bucket and the source bucket."""
 _CHANGING: Final = ("PutBucketPolicy", "DeleteBucketPolicy", "PutBucketEncryption", "DeleteBucketEncryption")
-"""Operations that change the record of a bucket."""
 _Decide: TypeAlias = Callable[
     [access.ObjectAccess, Iterable[dict[str, Values]]], tuple[EvaluationRequest, PolicyDecision]
 ]
-"""Evaluates an access, and again with each alternative set of condition keys until one is allowed."""
+"""Evaluates an access. If it is denied, tries each alternative set of condition keys until one is allowed."""
 
 
 class _Judged(NamedTuple):
-    """An authentic request, with what is known about it."""
+    """An authenticated request, parsed and with its bucket records opened."""
 
     request: StorageRequest
     parsed: requests.ObjectRequest
@@ -72,9 +70,9 @@ class _Judged(NamedTuple):
     bucket: Bucket | None
     source: Bucket | None
     new: new_buckets.NewBucket
-    """What the request says of the bucket that it makes."""
+    """The configuration in a CreateBucket request."""
     location: Region
-    """Where the bucket is, or is to be made."""
+    """The region of the existing or new bucket."""
     now: int
 
     @property
@@ -84,7 +82,7 @@ class _Judged(NamedTuple):
 
 
 class StorageAuthorizer:
-    """Judges requests to the storage service. Owned by one thread."""
+    """Authenticates and authorizes requests to the storage service. Owned by one thread."""
 
     def __init__(
         self,
@@ -96,9 +94,9 @@ class StorageAuthorizer:
         longest_url: int = any_request.LONGEST_URL,
         last_uses: LastUseTracker | None = None,
     ) -> None:
-        """Serve these ``regions``, the first of which counts for requests that concern none.
+        """Serve these ``regions``. The first is the default for requests that concern no particular region.
 
-        ``bucket_keys`` returns what seals the records of buckets; ``longest_url`` limits the seconds of presigned URLs.
+        ``bucket_keys`` returns the keys that seal bucket records.
         """
         self._credentials = credentials
         self._signing_keys = signing_keys
@@ -111,7 +109,7 @@ class StorageAuthorizer:
         self._request_ids = RequestIds(randomness)
         self._throttle = EvaluationThrottle()
         self.verdicts: Counter[str] = Counter()
-        """Verdicts since the start: ``AUTHENTIC``, or the code of the error."""
+        """Number of verdicts since startup, by ``AUTHENTIC`` or error code."""
 
     def authorize(
         self, request: StorageRequest, audience: OperatorId, vouchers: Mapping[str, Voucher], now: int
@@ -129,7 +127,7 @@ class StorageAuthorizer:
             verdict = Denied(error.code, error.message)
         except (SealError, FormatError):
             verdict = Denied("InternalError", "The record of the bucket is damaged.")
-        except Exception:  # noqa: BLE001 - whatever it is, the requests of others are judged
+        except Exception:  # noqa: BLE001 - one request must not fail the others in its batch
             verdict = Denied("InternalError", "We encountered an internal error. Please try again.")
         self.verdicts[verdict.code if isinstance(verdict, Denied) else AUTHENTIC] += 1
         return verdict
@@ -170,7 +168,7 @@ class StorageAuthorizer:
     def _asked_of_bucket(
         self, body: bytes, request: StorageRequest, claims: any_request.SignatureClaims
     ) -> tuple[new_buckets.NewBucket, Region]:
-        """Return what a body says of a new bucket, and the region of the bucket; raises ServiceError."""
+        """Return the configuration in a CreateBucket body, and the bucket's region; raises ServiceError."""
         signed = Region(claims.authorization.region)
         new = new_buckets.parse_new_bucket(body)
         location = new_buckets.location(new.region, signed, self._regions)
@@ -182,7 +180,7 @@ class StorageAuthorizer:
         return buckets.open_bucket(record, name.bucket, self._bucket_keys()) if record else None
 
     def _require_access(self, judged: _Judged) -> None:
-        """Raise ServiceError AccessDenied unless policies allow all that the request does."""
+        """Raise ServiceError AccessDenied unless the policies allow every access that the request needs."""
         wanted = access.accesses(judged.parsed, judged.request.deleted, copies_tags=judged.request.copies_tags)
         if judged.new.tags:
             wanted = (*wanted, access.ObjectAccess("s3:PutBucketTagging", judged.parsed.target))
@@ -198,7 +196,7 @@ class StorageAuthorizer:
         if name is None or judged.request.data_keys:  # an object with a data key exists
             return True
         decide = self._prepare_decisions(judged)
-        # Whoever may list with the object's own name as the prefix learns the same.
+        # A caller who may list with the object's name as the prefix could find out anyway.
         with_prefix: list[dict[str, Values]] = [{conditions.FROM_PARAMETERS["prefix"]: name.key}]
         accesses = existence.list_listing_accesses(judged.parsed, name)
         return any(isinstance(decide(needed, with_prefix)[1], Allowed) for needed in accesses)
@@ -217,7 +215,7 @@ class StorageAuthorizer:
             "aws:requestedregion": judged.location,
             **of_principal(caller),
         }
-        # Whoever makes a bucket needs no permission of the one that has the name already.
+        # CreateBucket is not subject to the policy of an existing bucket with the same name.
         target = None if judged.parsed.operation.name == _CREATE else judged.bucket
 
         def decide(
@@ -242,7 +240,7 @@ class StorageAuthorizer:
         return decide
 
     def _prove(self, judged: _Judged, audience: OperatorId, voucher: Voucher) -> PermittedRequest:
-        """Return the permitted request, with its proven key requests; raises ServiceError."""
+        """Return the verdict for an authorized request, with proofs for its KMS requests; raises ServiceError."""
         holder, bucket = judged.credential.holder, judged.bucket
         if judged.request.chunks is not None:
             return PermittedRequest(voucher.index, holder.account, judged.region, ())
@@ -293,7 +291,7 @@ class StorageAuthorizer:
         return ProvenKeyRequest(request.action, request.body, proof, AccountId(standing.account))
 
     def _changed(self, judged: _Judged) -> Bucket | None:
-        """Return the record of the bucket after the request, None if that does not change it; raises ServiceError."""
+        """Return the bucket record after the request; None if the request does not change it. Raises ServiceError."""
         bucket, name = judged.bucket, judged.parsed.operation.name
         if name == _CREATE:
             return _new_bucket(judged)
@@ -306,7 +304,7 @@ class StorageAuthorizer:
         return replace(bucket, policy="") if name == "DeleteBucketPolicy" else replace(bucket, default_key="")
 
     def _shown(self, judged: _Judged) -> str:
-        """Return what the request asks to see of the record, or the region of a bucket to make.
+        """Return the requested part of the bucket record, or for CreateBucket the bucket's region.
 
         Raises ServiceError NoSuchBucketPolicy.
         """
@@ -323,7 +321,7 @@ class StorageAuthorizer:
         return rename_in_policy(bucket.policy, lambda one: names.get(one, one))
 
     def _new_policy(self, bucket: Bucket, body: bytes) -> str:
-        """Return a new policy as it is stored: with unique ids in place of ARNs; raises ServiceError."""
+        """Validate a new bucket policy, and return it with unique ids in place of ARNs; raises ServiceError."""
         if len(body) > _LONGEST_POLICY:
             raise ServiceError("PolicyTooLarge", f"The policy is longer than {_LONGEST_POLICY} bytes.")
         try:
@@ -350,7 +348,7 @@ def _evaluate_any(
     identity: AttachedPolicies,
     budget: Budget,
 ) -> PolicyDecision:
-    """Return the decision on an access, which is allowed also if one of the other readings of it is."""
+    """Evaluate an access, which is also allowed if any of the alternative requests is."""
     decision = evaluate_bucket(asked, policy, identity, budget)
     if isinstance(decision, Allowed):
         return decision
@@ -359,7 +357,10 @@ def _evaluate_any(
 
 
 def _new_bucket(judged: _Judged) -> Bucket | None:
-    """Return the record of a new bucket, None if the account has it; raises ServiceError BucketAlreadyExists."""
+    """Return the record for a new bucket; None if the caller's account already owns it.
+
+    Raises ServiceError BucketAlreadyExists if another account does.
+    """
     account, taken = judged.credential.holder.account, judged.bucket
     if taken is None:
         return Bucket(name=judged.parsed.target.bucket, account=account, region=judged.location, created=judged.now)
@@ -373,7 +374,7 @@ def _no_bucket() -> ServiceError:
 
 
 def _reason(decision: Denial, asked: EvaluationRequest) -> str:
-    """Return the message for a denial, as Amazon S3 words it: only the owner's users learn why."""
+    """Return the denial message in Amazon S3's wording. Only principals of the owner's account get the reason."""
     if asked.principal.account != asked.resource_account:
         return "Access Denied"
     where = "" if asked.action == "s3:ListAllMyBuckets" else f' on resource: "{asked.resource}"'
@@ -382,7 +383,7 @@ def _reason(decision: Denial, asked: EvaluationRequest) -> str:
 
 
 def _context(judged: _Judged) -> Mapping[str, str]:
-    """Return the condition keys that depend on credential and connection."""
+    """Return the condition keys that derive from the credential and the connection."""
     request, holder = judged.request, judged.credential.holder
     context = {**holder.context, "aws:securetransport": "true" if request.secure else "false"}
     if judged.credential.second_factor is not None:
@@ -393,7 +394,7 @@ def _context(judged: _Judged) -> Mapping[str, str]:
 
 
 def _signed_body(request: StorageRequest, claims: any_request.SignatureClaims) -> bytes:
-    """Return the body; raises ServiceError if the client did not sign it: the storage service could have changed it."""
+    """Return the body; raises ServiceError if it is unsigned, because the storage service could have altered it."""
     if claims.payload != sha256(request.body).hex():
         raise ServiceError(
             "XAmzContentSHA256Mismatch",

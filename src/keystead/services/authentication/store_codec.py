@@ -26,7 +26,7 @@ EntryType = TypeVar("EntryType", Identity, ManagedPolicy)
 
 
 class _RawStore(StoredRegister, frozen=True, array_like=True):
-    """The store with its long lists still encoded."""
+    """The store with its identities and managed policies still encoded."""
 
     identities: tuple[msgspec.Raw, ...] = ()  # type: ignore[assignment]
     policies: tuple[msgspec.Raw, ...] = ()  # type: ignore[assignment]
@@ -108,7 +108,7 @@ class _EntryCodec(Generic[EntryType]):
 
 
 def is_valid_identity(identity: Identity) -> bool:
-    """Whether the properties of an identity can be computed."""
+    """Whether an identity is well formed enough that none of its properties raises."""
     has_arn = len(identity.arn.split(":", _ARN_PARTS - 1)) == _ARN_PARTS
     return has_arn and identity.kind in _KINDS and len(identity.policy_names) <= len(identity.policies)
 

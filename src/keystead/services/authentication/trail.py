@@ -1,7 +1,7 @@
-"""The audit trail of the authentication service: who made sessions and changed identities (``spec/audit-trail.md``).
+"""The identity audit trail, which records who created sessions and changed identities (``spec/audit-trail.md``).
 
-The service and the commands of its host write one trail, one after the other. It has a lock of its own, because that of
-the register can be held for as long as a database takes to answer.
+The authentication service and the commands on its host take turns writing one trail. It has its own lock, because the
+identity store's lock can be held for as long as the database takes to respond.
 """
 
 import asyncio
@@ -27,24 +27,24 @@ from keystead.services.authentication.reconciling import Merge
 _ACT_ID_BYTES: Final = 16
 
 RESERVE_BYTES: Final = 64 * 1024 * 1024
-"""Disk space that is kept for revocations: for their records, and for the identity store, which is written whole."""
+"""Disk space reserved for revocations: for their audit records, and for rewriting the identity store."""
 _MAX_RESERVE_FRACTION: Final = 0.1
-"""Of a small disk."""
+"""On a small disk, the reserve is limited to this fraction."""
 _REVOKING_ACTIONS: Final = ("iam:Delete", "iam:Detach", "iam:UpdateAccessKey")
 """Prefixes of the actions that may use half of the reserve."""
 
 
 def _compute_reserve(act: Act, disk_size: int) -> float:
-    """Return the bytes that must be free for this act to be recorded."""
+    """Return how many bytes must be free for this event to be recorded."""
     if act.standing.principal.startswith(HOST_USER):
         return 0
     reserve = min(RESERVE_BYTES, _MAX_RESERVE_FRACTION * disk_size)
-    # Only half, because a user can switch an access key off and on for ever.
+    # Only half, because a user can deactivate and activate an access key indefinitely.
     return reserve / 2 if not act.code and act.standing.action.startswith(_REVOKING_ACTIONS) else reserve
 
 
 class IdentityTrail:
-    """Writes the trail, from any thread."""
+    """Writes the identity audit trail. Any thread may use it."""
 
     def __init__(
         self,
@@ -54,9 +54,9 @@ class IdentityTrail:
         clock: Clock,
         level: Callable[[], int],
     ) -> None:
-        """``lock`` returns a new handle of the trail's directory; ``key`` is that of the service's operator.
+        """``lock`` returns a new handle of the trail's directory; ``key`` is the service's operator key.
 
-        ``level`` returns the format level in force.
+        ``level`` returns the current format level.
         """
         self._level = level
         self._lock = lock
@@ -66,7 +66,7 @@ class IdentityTrail:
         self.operator: Final = operator_id(key.public)
 
     def record(self, *acts: Act) -> None:
-        """Write acts down, durably and signed; raises NotWrittenDown, also if only the reserve is left for them."""
+        """Write and sign events durably; raises NotWrittenDown, also if they may not use the remaining disk space."""
         with self._opened() as trail:
             usage = self._log.usage()
             if any(usage.free < _compute_reserve(act, usage.disk) for act in acts):
@@ -75,20 +75,20 @@ class IdentityTrail:
             trail.sign()
 
     def add_to_history(self, before: StoredRegister, after: StoredRegister) -> StoredRegister:
-        """Return a changed register with this host's version in its history, if the format level allows one."""
+        """Add a version for this change to the store's history, if the format level allows a history."""
         if before.history is None and self._level() < HISTORY_LEVEL:
             return after
         return record_version(before, after, self.operator, self._clock.now())
 
     def end(self) -> TrailEnd | None:
-        """Return how far the trail goes, None if it is empty; raises NotWrittenDown if it cannot be continued."""
+        """Return the end of the trail, or None if it is empty; raises NotWrittenDown if it cannot be appended to."""
         with self._opened() as trail:
             uses, digest = trail.end
             return TrailEnd(self.operator, uses, digest) if uses else None
 
     @contextmanager
     def _opened(self) -> Iterator[SharedTrail]:
-        """Lock the trail, and continue after what other processes have written."""
+        """Lock the trail, and read past the records that other processes have appended."""
         try:
             with _held(self._lock(), patient=True):
                 self._trail.follow()
@@ -101,7 +101,6 @@ class IdentityTrail:
 
 @contextmanager
 def _held(disk: LockedDisk, *, patient: bool) -> Iterator[None]:
-    """Lock a disk for the block."""
     disk.hold(patient=patient)
     try:
         yield
@@ -110,28 +109,28 @@ def _held(disk: LockedDisk, *, patient: bool) -> Iterator[None]:
 
 
 class ArchivedIdentityTrail(SharedTrail):
-    """The trail as the archiver gets it. It has files of its own, because the one that writes runs on other threads."""
+    """The archiver's view of the trail. It has its own file handles, because the writer runs on other threads."""
 
     def __init__(
         self, lock: Callable[[], LockedDisk], log: AppendOnlyLog, key: OperatorKey, is_known: Callable[[], bool]
     ) -> None:
-        """``is_known`` says whether all processes that read archives know this kind of trail. Before, it is empty."""
+        """``is_supported`` returns whether all archive readers support this trail. Until then it appears empty."""
         super().__init__(log, ServiceSigner(key))
         self._lock = lock
         self._is_known = is_known
 
     @property
     def finished(self) -> int:
-        """Number of the last part that does not change any more; 0 if there is none."""
+        """The number of the last completed audit file; 0 if there is none."""
         return super().finished if self._is_known() else 0
 
     def usage(self) -> LogUsage:
-        """Return the oldest part, and the disk space that is used and free."""
+        """Return the oldest audit file's number, and the used and free disk space."""
         usage = super().usage()
         return usage if self._is_known() else usage._replace(oldest=0)
 
     def finish_older(self, moment: int) -> None:
-        """End the current part if its first use is older than this moment, and nobody writes just now.
+        """Complete the current audit file if its first record is older than this time, unless a writer has the lock.
 
         Raises NotWrittenDown.
         """
@@ -140,7 +139,7 @@ class ArchivedIdentityTrail(SharedTrail):
 
 
 class TrailQueue:
-    """Writes down acts of one event loop: those that come while others are written, in one block."""
+    """Writes the audit events of one event loop. Events that arrive during a write are batched into one block."""
 
     def __init__(self, trail: IdentityTrail) -> None:
         """Use this trail."""
@@ -150,35 +149,36 @@ class TrailQueue:
         self._writing = asyncio.Lock()
 
     async def record(self, act: Act) -> None:
-        """Return when an act is written down, durably; raises NotWrittenDown."""
+        """Wait until the event is written durably; raises NotWrittenDown."""
         self._waiting.append(act)
         async with self._writing:
             if not any(one is act for one in self._waiting):
-                return  # whoever wrote before took it along
+                return  # the previous write included this event
             acts, self._waiting = self._waiting, []
             try:
                 await asyncio.to_thread(self.trail.record, *acts)
             except BaseException:
-                self._waiting = [one for one in acts if one is not act] + self._waiting  # each tries for itself
+                self._waiting = [one for one in acts if one is not act] + self._waiting  # each caller retries
                 raise
 
 
 class Witness:
-    """Writes down how somebody changes the register, before it is changed."""
+    """Writes the audit event for a change of the identity store, before the change is stored."""
 
     def __init__(self, trail: IdentityTrail, act: Act) -> None:
-        """``act`` says who changes it; what is concerned follows from the change."""
+        """``event`` identifies the caller. The affected resources are derived from the change itself."""
         self._trail = trail
         self._act = act
 
     def complete(self, before: StoredRegister, after: StoredRegister) -> StoredRegister:
-        """Return a register that is about to be stored, with its history and the end of the trail until now."""
+        """Add the history and the current end of the audit trail to a version that is about to be stored."""
         return with_trail_end(self._trail.add_to_history(before, after), self._trail.operator, self._trail.end())
 
     def record_merge(self, merge: Merge) -> None:
-        """Write down a merge as an act of the service, if the trail can be written.
+        """Record a merge as an event of the service itself, if the audit trail can be written.
 
-        A full trail must not keep revocations from this host, and the hosts that made the changes recorded them.
+        A full trail must not keep revocations from reaching this host, and the hosts that made the changes have
+        recorded them.
         """
         digest = sha256(merge.sealed)
         state = {"generation": str(merge.generation), "sha256": digest.hex(), "conflicts": ", ".join(merge.conflicts)}
@@ -190,12 +190,12 @@ class Witness:
             )
 
     def record(self, before: StoredRegister, after: StoredRegister, sealed: bytes, generation: int) -> None:
-        """Write down a change, with the digest of the new file; raises NotWrittenDown."""
+        """Record a change, with the digest of the new file; raises NotWrittenDown."""
         concerned: dict[str, Mapping[str, str]] = {**differences(before, after)}
         state = {"generation": str(generation), "sha256": sha256(sealed).hex()}
         self._act = replace(self._act, concerned={REGISTER: {**concerned.pop(REGISTER, {}), **state}, **concerned})
         self._trail.record(self._act)
 
     def withdraw(self, code: str) -> None:
-        """Write down that the change did not come about; raises NotWrittenDown."""
+        """Record that the change did not take effect; raises NotWrittenDown."""
         self._trail.record(replace(self._act, code=code))

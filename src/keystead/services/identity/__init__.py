@@ -1,6 +1,6 @@
-"""The identity service: answers AWS STS and AWS IAM over HTTP, with what the authentication service decides.
+"""The identity service: the HTTP endpoint for STS and IAM, which forwards requests to the authentication service.
 
-It passes each request on as it was received, and holds nothing but its operator key, which lets it do just that. An
-attacker who controls it sees the credentials that it hands out meanwhile, and can use them until they end; it can make
-none, and change nothing, without a client's signature or token (``docs/threat-model.md``).
+It forwards each request unchanged, and holds only its operator key, which permits nothing else. An attacker who
+controls it sees the credentials that pass through it, and can use them until they expire. The attacker cannot create
+credentials or change anything without a client's signature or token (``docs/threat-model.md``).
 """

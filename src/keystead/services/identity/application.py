@@ -1,7 +1,8 @@
-"""Passes each HTTP request on to the authentication service, and its answer back."""
+"""Forwards each HTTP request to the authentication service, and returns that service's response."""
 
 from collections import Counter
 from collections.abc import Callable, Iterable
+from http import HTTPStatus
 from typing import Final, Protocol
 
 import msgspec
@@ -21,34 +22,32 @@ REJECTIONS: Final = rejection_responses(
     rendering.CONTENT_TYPE,
     lambda code, message: rendering.error_body(decoding.STS, code.removesuffix("Exception"), message, ""),
 )
-"""The responses to clients that break the rules of HTTP."""
+"""The responses to requests that violate the HTTP protocol."""
 _PATH: Final = b"/"
 _CONTENT_TYPE: Final = decoding.CONTENT_TYPE.encode()
 _PROBE: Final = b"Action=GetCallerIdentity&Version=2011-06-15"
 _UNSIGNED: Final = AuthenticationRequest(b"", b"", (), sha256(_PROBE), "", False)  # noqa: FBT003 - not TLS
-_CLIENT_ERROR: Final = 400
-_SERVER_ERROR: Final = 500
 _MAX_SHOWN_HOST_BYTES: Final = 260
 
 
 class Health(msgspec.Struct, frozen=True):
-    """What this service needs. Nothing here is secret."""
+    """The state of this service's dependencies. It contains no secrets."""
 
     authentication: bool
-    """Whether an authentication service answers."""
+    """Whether an authentication service responds."""
     listed: bool
     """Whether the domain lists this service with the permission to identify."""
 
 
 class Authentication(Protocol):
-    """The authentication service."""
+    """A client of the authentication service."""
 
     async def ask(self, signed: AuthenticationRequest, body: bytes) -> IdentityAnswer:
-        """Return the answer for the client; raises PeerUnavailable."""
+        """Forward a request and return the response for the client; raises PeerUnavailable."""
 
 
 class Application:
-    """Answers HTTP requests. Owned by one event loop."""
+    """Handles HTTP requests. Owned by one event loop."""
 
     def __init__(
         self,
@@ -58,7 +57,7 @@ class Application:
         request_ids: RequestIds,
         names: Iterable[str] = (),
     ) -> None:
-        """``is_listed`` returns whether the domain lists this service; ``names`` are its public ones, if known."""
+        """``is_listed`` returns whether the domain lists this service; ``names`` are its public host names, if set."""
         self._names = frozenset([_normalize_host(name.encode()) for name in names])
         self._authentication = authentication
         self._is_listed = is_listed
@@ -67,10 +66,10 @@ class Application:
         self._health = Health(authentication=False, listed=False)
         self._health_ends = float("-inf")
         self.outcomes: Counter[str] = Counter()
-        """Answered requests since the start."""
+        """Number of responses since startup, by outcome."""
 
     def __call__(self, request: HttpRequest, client: Client) -> None:
-        """Answer one request, now or later. Never raises."""
+        """Respond to one request, immediately or from a task. Never raises."""
         if request.path in health.READY and request.method in health.METHODS:
             start(self._serve_health(client))
         elif request.path == health.LIVE and request.method in health.METHODS:
@@ -87,7 +86,7 @@ class Application:
             start(self._serve(request, client))
 
     async def health(self) -> Health:
-        """Return what works, at most ``MAX_AGE`` ago."""
+        """Return the state of the dependencies. The result is cached briefly."""
         if self._clock.monotonic() >= self._health_ends:
             self._health = Health(await self._answers(), self._is_listed())
             self._health_ends = self._clock.monotonic() + health.MAX_AGE
@@ -118,12 +117,12 @@ class Application:
         client.answer(health.response(found, works=found.authentication and found.listed))
 
     async def _answers(self) -> bool:
-        """Whether the authentication service works: it denies an unsigned request because of that."""
+        """Whether the authentication service works: it must reject an unsigned request as a client error."""
         try:
             answer = await self._authentication.ask(_UNSIGNED, _PROBE)
         except PeerUnavailable:
             return False
-        return answer.status < _SERVER_ERROR
+        return answer.status < HTTPStatus.INTERNAL_SERVER_ERROR
 
     def _fail(self, client: Client, name: str, message: str) -> None:
         request_id = self._request_ids.make()
@@ -137,8 +136,8 @@ class Application:
             "x-amzn-RequestId": format_request_id(request_id).decode(),
         }
         client.answer(HttpResponse(response_head(status, headers), body))
-        failure = "client_error" if status < _SERVER_ERROR else "server_error"
-        self.outcomes["success" if status < _CLIENT_ERROR else failure] += 1
+        failure = "client_error" if status < HTTPStatus.INTERNAL_SERVER_ERROR else "server_error"
+        self.outcomes["success" if status < HTTPStatus.BAD_REQUEST else failure] += 1
 
 
 def _normalize_host(host: bytes) -> bytes:

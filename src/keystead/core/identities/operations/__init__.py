@@ -1,1 +1,1 @@
-"""What AWS STS and AWS IAM do, as functions of the register of identities. ``table`` has one row for each operation."""
+"""The STS and IAM operations, as pure functions of the identity store. ``table`` lists all of them."""

@@ -1,6 +1,6 @@
-"""What users and roles have in AWS IAM and not here: groups, passwords, devices, certificates, instance profiles.
+"""Stubs for IAM features that Keystead lacks: groups, passwords, MFA devices, certificates and instance profiles.
 
-Clients ask for them before they delete a user or role, and go on when there are none.
+Clients list these before they delete a user or role, and continue if the lists are empty.
 """
 
 from collections.abc import Callable
@@ -12,7 +12,7 @@ from keystead.errors import ServiceError
 
 
 def _none(name: str, members: str, check: Callable[[str, Asked, Any], object]) -> IdentityOperation:
-    """Return an operation that lists nothing, for whoever may ask."""
+    """Return an operation that authorizes the caller and then responds with an empty list."""
 
     def run(asked: Asked, request: Any) -> Done:  # noqa: ANN401, one for each operation
         check(f"iam:{name}", asked, request)

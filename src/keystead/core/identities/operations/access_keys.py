@@ -1,4 +1,4 @@
-"""Access keys of users and of root users."""
+"""IAM operations on the access keys of users and root users."""
 
 from contextlib import suppress
 from typing import Final
@@ -22,12 +22,11 @@ _STATUSES: Final = {True: "Active", False: "Inactive"}
 
 
 def _named(user: Identity) -> dict[str, Content]:
-    """Return the name of a user as a member. A root user has none."""
+    """Return the UserName member of a response; nothing for a root user."""
     return {} if user.kind == "root" else {"UserName": user.name[2]}
 
 
 def _shown(user: Identity, key: LongTermKey) -> dict[str, Content]:
-    """Return what is shown of an access key."""
     dated: dict[str, Content] = {"CreateDate": iso_time(key.created)} if key.created else {}
     return {**_named(user), "AccessKeyId": key.id, "Status": _STATUSES[key.active], **dated}
 
@@ -51,7 +50,7 @@ def _list(asked: Asked, request: iam_shapes.ListAccessKeysRequest) -> Done:
 
 
 def _key(user: Identity, key_id: str) -> LongTermKey:
-    """Return an access key of this very user; raises ServiceError NoSuchEntity."""
+    """Return the user's access key with this id; raises ServiceError NoSuchEntity."""
     for key in user.keys:
         if key.id == key_id:
             return key
@@ -80,7 +79,7 @@ def _delete(asked: Asked, request: iam_shapes.DeleteAccessKeyRequest) -> Done:
 
 
 def _last_used(asked: Asked, request: iam_shapes.GetAccessKeyLastUsedRequest) -> Done:
-    """Say whose access key this is, and when it was last used. The error is the same for a key that does not exist."""
+    """Return the owner and last use of an access key. A missing key gives the same error as a denied request."""
     caller, key_id = asked.signer, request.access_key_id
     for user in asked.stored.identities:
         if user.account == caller.account and any(key.id == key_id for key in user.keys):

@@ -1,7 +1,8 @@
-"""AssumeRole of AWS STS: whoever has credentials takes a role that trusts him.
+"""STS AssumeRole: exchanges the caller's credentials for a role's, if the role's trust policy allows it.
 
-The trust policy of the role must admit the caller, for each thing that the session is to have. Within an account it is
-enough that it names the user or role; otherwise identity policies of the caller must allow it as well.
+The trust policy must also allow sts:TagSession and sts:SetSourceIdentity if the session has tags or a source identity.
+Within one account, it is enough that the trust policy names the calling user or role. Otherwise the caller's identity
+policies must allow the request too.
 """
 
 from collections.abc import Mapping
@@ -46,16 +47,16 @@ def _assume_role(asked: Asked, request: AssumeRoleRequest) -> Done:
 
 
 def _refuse_unsupported(request: AssumeRoleRequest) -> None:
-    """Raise ServiceError for parameters that would silently not do what they say."""
+    """Raise ServiceError for parameters that would otherwise be ignored silently."""
     if request.serial_number is not None or request.token_code is not None:
-        # Operators of the key host verify second factors, and open sessions that say so.
+        # STS does not verify MFA codes. An operator verifies the second factor and creates the session on the host.
         raise ServiceError("AccessDenied", "MultiFactorAuthentication failed with invalid MFA one time pass code.")
     if request.provided_contexts is not None or request.minimum_session_token_size:
         raise decoding.invalid("ProvidedContexts and MinimumSessionTokenSize are not supported.")
 
 
 def _past(caller: Caller, unique_id: str, now: int) -> dict[str, object]:
-    """Return what the new session says of where it comes from. The caller has this unique id."""
+    """Return the session fields that record the role chain. ``unique_id`` is the caller's."""
     before = caller.session
     if before is None:
         return {"origin": caller.access_key_id, "chain": (unique_id,)}
@@ -70,7 +71,7 @@ def _inherited_tags(caller: Caller) -> dict[str, str]:
 
 
 def _own_tags(request: AssumeRoleRequest, inherited: Mapping[str, str]) -> dict[str, str]:
-    """Return the tags in the request; raises ServiceError InvalidParameterValue unless they fit."""
+    """Return the tags in the request; raises ServiceError InvalidParameterValue if they are invalid."""
     tags = {tag.key: tag.value for tag in request.tags or ()}
     transitive = request.transitive_tag_keys or ()
     if len(tags) < len(request.tags or ()) or len(set(transitive)) < len(transitive):
@@ -94,7 +95,7 @@ def _wrong_tags(message: str) -> ServiceError:
 
 
 def _source_identity(caller: Caller, request: AssumeRoleRequest) -> str:
-    """Return who is behind the session, which no session in a chain can change."""
+    """Return the source identity of the new session. Once set, it cannot change within a role chain."""
     known = "" if caller.session is None else caller.session.source_identity
     if known and request.source_identity not in (None, known):
         raise ServiceError("AccessDenied", "The source identity of the calling session cannot be changed.")
@@ -108,9 +109,9 @@ def _context(
     inherited: Mapping[str, str],
     source_identity: str,
 ) -> dict[str, Values]:
-    """Return the condition keys of this very request.
+    """Return the condition keys that are specific to this request.
 
-    Inherited tags count as those that it asks for: a trust policy that limits tags limits all that the session gets.
+    Inherited tags count as requested tags, so a trust policy that restricts tags restricts all tags of the session.
     """
     context: dict[str, Values] = {
         **values_by_key("aws:requesttag/", tags.items()),
@@ -130,9 +131,9 @@ def _context(
 
 
 def _require(asked: Asked, action: str, role: Identity, context: Mapping[str, Values]) -> None:
-    """Raise ServiceError AccessDenied unless the caller may do this with the role.
+    """Raise ServiceError AccessDenied unless the caller may perform this action on the role.
 
-    The message is the same for a role that does not exist, and says nothing of its trust policy.
+    The message is the same as for a missing role, and reveals nothing about the trust policy.
     """
     try:
         asked.judge(action, role.arn, context, compiled_trust(role.trust))

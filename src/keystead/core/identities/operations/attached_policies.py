@@ -1,4 +1,4 @@
-"""Policies of users and roles: inline ones, which belong to one of them, and attached managed ones."""
+"""IAM operations on the inline policies of users and roles, and on attaching managed policies to them."""
 
 from typing import Any, Final
 from urllib.parse import quote
@@ -25,11 +25,11 @@ from keystead.errors import ServiceError
 
 _COMPACT: Final = -1
 _MOST: Final = 10
-"""Managed policies of a user or role, as in AWS IAM."""
+"""The limit for each user or role, as in AWS IAM."""
 
 
 def checked_policy(text: str) -> str:
-    """Return a policy as it is stored; raises ServiceError MalformedPolicyDocument, LimitExceeded."""
+    """Validate a policy and return it as compact JSON; raises ServiceError MalformedPolicyDocument, LimitExceeded."""
     document = parse(text, PolicyKind.IDENTITY)
     if next(find_impossible_arns(document), None) is not None:  # a Deny on it would deny nothing
         raise malformed("The ARN of a bucket or object has no region and no account, and an IAM ARN has no region.")

@@ -1,4 +1,4 @@
-"""What users and roles have in common beside their policies: tags, permissions boundaries, and their end."""
+"""IAM operations that users and roles share: deletion, tags and permissions boundaries."""
 
 from typing import Any, Final
 
@@ -18,7 +18,7 @@ from keystead.errors import ServiceError
 
 
 def _delete(kind: IdentityKind, action: str, asked: Asked, request: Any) -> Done:  # noqa: ANN401, one for each kind
-    """Delete a user or role, unless something is attached to it that its owner may want to keep."""
+    """Delete a user or role; raises ServiceError DeleteConflict if it still has access keys or policies."""
     found = subject(kind, action, asked, request)
     for attached, what in (
         (found.keys, "delete access keys"),

@@ -1,7 +1,7 @@
-"""What an operation of AWS STS or AWS IAM is given, and what it returns.
+"""The inputs and results of STS and IAM operations.
 
-Operations are functions of values. The authentication service authenticates and judges, stores what they change, writes
-the trail and seals sessions.
+Operations are pure functions. The authentication service authenticates the caller, evaluates policies, stores changes,
+writes the audit trail and seals session tokens.
 """
 
 from collections.abc import Callable, Mapping
@@ -27,7 +27,7 @@ _NOTHING: Final[Mapping[str, Values]] = MappingProxyType({})
 
 
 class Judge(Protocol):
-    """Judges the caller by its policies."""
+    """Evaluates the policies that apply to the caller."""
 
     def __call__(
         self,
@@ -37,41 +37,43 @@ class Judge(Protocol):
         policy: CompiledPolicy | None = None,
         visitor: Principal | None = None,
     ) -> None:
-        """Raise ServiceError AccessDenied unless the caller may do this, such as ``iam:GetUser``, to this ARN.
+        """Raise ServiceError AccessDenied unless the caller may perform the action on the resource.
 
-        ``context`` has the condition keys of this very request, beside those that all requests have. ``policy`` is that
-        of the resource, as a role has a trust policy. Without one, nobody may do anything in another account.
-        ``visitor`` is whom a token shows, if nobody has signed; ``context`` has all condition keys then.
+        ``context`` has the condition keys that are specific to this request. ``policy`` is the resource's own policy,
+        such as a role's trust policy; without one, all access across accounts is denied. ``federated_principal`` is the
+        subject of a web identity token in an unsigned request; ``context`` must then have all condition keys.
         """
 
 
 class Caller(msgspec.Struct, frozen=True, kw_only=True):
-    """Whoever signed the request."""
+    """The authenticated principal that signed the request."""
 
     principal: PrincipalArn
     account: AccountId
     access_key_id: str
     attached: AttachedClaims | None
-    """None for a root user."""
+    """The caller's unique id and policies; None for a root user."""
     account_policies: tuple[str, ...]
     context: Mapping[str, Values]
-    """The condition keys that follow from the credentials, the connection and the time."""
+    """The condition keys that derive from the credentials, the connection and the time."""
     session: StsSession | None = None
     """The session that signed, without its secret; None for a long-term access key."""
 
 
 class Asked(msgspec.Struct, frozen=True, kw_only=True):
-    """What an operation may know and use."""
+    """The state and functions that an STS or IAM operation can use."""
 
     stored: StoredRegister
-    """The newest register, with secrets, if the operation changes it. Otherwise that in memory, without secret access
-    keys."""
+    """The identity store. For a mutating operation, the newest version including secret access keys.
+
+    For other operations, the version in memory without secret access keys.
+    """
     index: StoreIndex
-    """Lookup tables of that register. Operations of AWS STS run on the thread that signs proofs, and must use these."""
+    """Lookup tables for the store. STS operations run on the proof-signing thread, so they must not scan the store."""
     caller: Caller | None
-    """None for an operation that nobody signs."""
+    """None for an unsigned operation."""
     context: Mapping[str, Values]
-    """The condition keys that follow from the connection and the time."""
+    """The condition keys that derive from the connection and the time."""
     now: int
     """Milliseconds since the Unix epoch."""
     new_id: Callable[[str], str]
@@ -84,44 +86,44 @@ class Asked(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def signer(self) -> Caller:
-        """The caller of an operation that has one."""
+        """The caller of a signed operation; raises TypeError for an unsigned one."""
         if self.caller is None:
-            raise TypeError("nobody signs this operation")
+            raise TypeError("an unsigned operation has no authenticated caller")
         return self.caller
 
 
 class TrailEvent(msgspec.Struct, frozen=True):
-    """Something that the trail has beside who asked, from where, and when. Never a secret, a token or a policy."""
+    """The operation-specific part of an audit event. It never contains a secret, a token or a policy."""
 
     name: str
-    """Of the operation."""
+    """The name of the operation."""
     resource: str
-    """ARN of what was made, changed or used."""
+    """The ARN of the resource that was created, changed or used."""
     details: Mapping[str, str] = {}
 
 
 class Done(msgspec.Struct, frozen=True, kw_only=True):
-    """What came of an operation."""
+    """The result of an STS or IAM operation: response content, updated store, new session and audit details."""
 
     content: Mapping[str, Content] | None = None
-    """The result in the answer; None for an operation without one."""
+    """The result element of the response; None if the operation has none."""
     stored: StoredRegister | None = None
-    """The changed register; None if nothing was changed."""
+    """None if the operation changed nothing."""
     session: StsSession | None = None
-    """A new session, whose credentials are added to the content."""
+    """A new session, whose credentials are added to the response."""
     events: tuple[TrailEvent, ...] = ()
 
 
 class IdentityOperation(msgspec.Struct, frozen=True, kw_only=True):
-    """One operation."""
+    """The definition of one STS or IAM operation."""
 
     name: str
     service: str
     """``sts`` or ``iam``."""
     parameters: type[Shape]
     run: Callable[[Asked, Any], Done]
-    """Given its parameters; raises ServiceError with a code of the service model."""
+    """Performs the operation on the decoded parameters; raises ServiceError with a code from the service model."""
     is_signed: bool = True
-    """Whether the caller signs the request. Otherwise a token in it shows who asks."""
+    """Whether the caller signs the request. Otherwise a token in the request identifies the caller."""
     changes: bool = False
-    """Whether it changes the register, which is locked meanwhile."""
+    """Whether the operation changes the identity store, which is locked while it runs."""

@@ -1,4 +1,4 @@
-"""Lists of AWS IAM in pages."""
+"""Pagination of IAM list responses."""
 
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final, Protocol, TypeVar
@@ -6,29 +6,28 @@ from typing import Final, Protocol, TypeVar
 from keystead.core.protocols.aws_query.rendering import Content
 
 _MOST: Final = 100
-"""Items of a page, unless the request says otherwise."""
 MAX_PAGE_BYTES: Final = 256 * 1024
-"""A page ends once its items have this size, so it has at least one item."""
+"""A page ends after the item with which it reaches this size, so it always has at least one item."""
 T = TypeVar("T")
 
 
 class Paged(Protocol):
-    """A request for a page."""
+    """The pagination parameters of a list request."""
 
     @property
     def marker(self) -> str | None:
-        """The marker of the page before."""
+        """The marker that the previous page returned."""
 
     @property
     def max_items(self) -> int | None:
-        """Maximum items of the page."""
+        """The maximum number of items on the page."""
 
 
 def page(request: Paged, items: Iterable[T], place: Callable[[T], str]) -> tuple[list[T], dict[str, Content]]:
-    """Return the items of a page, and what the answer says of those that follow.
+    """Return the items of a page, and the IsTruncated and Marker members of the response.
 
-    ``place`` returns an item's place in the list, as text that sorts like it. The marker is the place of the last item.
-    So nothing is left out or comes twice if others are added or removed in between.
+    The marker is the ``sort_key`` of the last item. So no item is skipped or repeated if others are added or removed
+    between two requests.
     """
     after, most = request.marker or "", request.max_items or _MOST
     left = sorted([item for item in items if place(item) > after], key=place)
@@ -40,7 +39,7 @@ def page(request: Paged, items: Iterable[T], place: Callable[[T], str]) -> tuple
 def render_page(
     request: Paged, items: Iterable[T], place: Callable[[T], str], render: Callable[[T], Mapping[str, Content]]
 ) -> tuple[list[Content], dict[str, Content]]:
-    """Return a page like ``page``, with rendered items, and with fewer of them if they are long."""
+    """Select and render a page. The page ends early if its items reach ``MAX_PAGE_BYTES``."""
     chosen, following = page(request, items, place)
     rendered: list[Content] = []
     size = 0
@@ -54,10 +53,10 @@ def render_page(
 
 
 def numbered(items: Iterable[T]) -> list[tuple[str, T]]:
-    """Return items of a short list in their order, each with its place."""
+    """Pair each item of a short list with a sort key that preserves the order."""
     return [(f"{number:03}", item) for number, item in enumerate(items, 1)]
 
 
 def number_of(item: tuple[str, object]) -> str:
-    """Return the place of an item of ``numbered``."""
+    """Return the sort key of a pair from ``add_sort_keys``."""
     return item[0]

@@ -1,4 +1,4 @@
-"""Managed policies of AWS IAM, with their versions."""
+"""IAM operations on managed policies and their versions."""
 
 import re
 from collections import Counter
@@ -37,19 +37,18 @@ from keystead.identifiers import PARTITION
 
 _NOTHING: Final[Mapping[str, Values]] = MappingProxyType({})
 _MOST: Final = 1_500
-"""Managed policies of an account, as in AWS IAM."""
+"""The same limit as in AWS IAM."""
 _MOST_VERSIONS: Final = 5
 _WORD: Final = "policy"
 _ARN: Final = re.compile(rf"arn:{PARTITION}:iam::(?:[0-9]{{12}}|aws):policy/[!-~]+")
 _PERMISSIONS: Final = "PermissionsPolicy"
 _BOUNDARY: Final = "PermissionsBoundary"
-"""What a policy is used as."""
 
 
 def _subject(action: str, asked: Asked, arn: str, stated: Mapping[str, Values] = _NOTHING) -> ManagedPolicy:
-    """Return the policy with this ARN, if the caller may do this to it.
+    """Return the policy with this ARN if the caller may perform the action on it.
 
-    Raises ServiceError AccessDenied, NoSuchEntity, and InvalidInput for what is no ARN of a policy.
+    Raises ServiceError AccessDenied, NoSuchEntity, or InvalidInput if the ARN is not a policy ARN.
     """
     if _ARN.fullmatch(arn) is None:
         raise ServiceError("InvalidInput", f"ARN {arn} is not valid.")
@@ -67,7 +66,7 @@ def _of_account(asked: Asked) -> list[ManagedPolicy]:
 
 
 def _users_of(asked: Asked, arn: str, usage: str | None) -> Iterator[tuple[IdentityKind, Identity]]:
-    """Return the users and roles that have a policy attached or as their boundary."""
+    """Yield the users and roles that have the policy attached or use it as their permissions boundary."""
     for kind in (USER, ROLE):
         for identity in of_kind(asked, kind):
             is_attached, is_boundary = arn in identity.managed, arn == identity.boundary
@@ -76,7 +75,7 @@ def _users_of(asked: Asked, arn: str, usage: str | None) -> Iterator[tuple[Ident
 
 
 def _usages(asked: Asked) -> Counter[tuple[str, str]]:
-    """Return how many users and roles have each policy, by its ARN and what they use it as."""
+    """Count the users and roles that use each policy, by policy ARN and type of usage."""
     counted = Counter[tuple[str, str]]()
     for identity in (*of_kind(asked, USER), *of_kind(asked, ROLE)):
         counted.update([(arn, _PERMISSIONS) for arn in identity.managed])
@@ -85,9 +84,9 @@ def _usages(asked: Asked) -> Counter[tuple[str, str]]:
 
 
 def _with(asked: Asked, before: ManagedPolicy, after: ManagedPolicy) -> StoredRegister:
-    """Return the register with a policy replaced.
+    """Return the identity store with a policy replaced.
 
-    Raises ServiceError LimitExceeded if it is too long now for somebody who has it.
+    Raises ServiceError LimitExceeded if that takes a user or role over the size limit for its policies.
     """
     policies = tuple([after if one is before else one for one in asked.stored.policies])
     stored = replace(asked.stored, policies=policies)
@@ -97,7 +96,6 @@ def _with(asked: Asked, before: ManagedPolicy, after: ManagedPolicy) -> StoredRe
 
 
 def _listed(policy: ManagedPolicy, usages: Counter[tuple[str, str]]) -> dict[str, Content]:
-    """Return what lists show of a policy."""
     return {
         "PolicyName": name_in(policy.arn),
         "PolicyId": policy.unique_id,
@@ -150,7 +148,7 @@ def _get_policy(asked: Asked, request: iam_shapes.GetPolicyRequest) -> Done:
 
 
 def _list_policies(asked: Asked, request: iam_shapes.ListPoliciesRequest) -> Done:
-    """List the policies of the account. AWS has some that belong to every account; here are none."""
+    """List the account's policies. Keystead has no AWS managed policies."""
     prefix, usage = request.path_prefix or "/", request.policy_usage_filter
     asked.judge("iam:ListPolicies", arn_below(asked.signer.account, _WORD, prefix, ""))
     found = [] if request.scope == "AWS" else [one for one in _of_account(asked) if path_in(one.arn).startswith(prefix)]
@@ -255,7 +253,7 @@ def _list_tags(asked: Asked, request: iam_shapes.ListPolicyTagsRequest) -> Done:
 
 
 def _list_entities(asked: Asked, request: iam_shapes.ListEntitiesForPolicyRequest) -> Done:
-    """List who has a policy. There are no groups here."""
+    """List the users and roles that use a policy. Keystead has no groups."""
     policy = _subject("iam:ListEntitiesForPolicy", asked, request.policy_arn)
     found = [
         (kind, identity)

@@ -1,4 +1,4 @@
-"""The session that AssumeRole and AssumeRoleWithWebIdentity make of a role."""
+"""Creates the role session for AssumeRole and AssumeRoleWithWebIdentity."""
 
 from collections.abc import Iterable
 from typing import Any, Final, Protocol
@@ -22,14 +22,13 @@ from keystead.core.protocols.aws_query.sts_shapes import PolicyDescriptorType
 from keystead.errors import ServiceError, UsageError
 
 _DEFAULT: Final = 3_600
-"""Seconds of a session if the request names none."""
 _MOST_MANAGED: Final = 10
-"""Limit for managed session policies, as in AWS STS."""
+"""The same limit as in AWS STS."""
 _COMPACT: Final = -1
 
 
 class RoleRequest(Protocol):
-    """The parameters that both operations have."""
+    """The parameters that AssumeRole and AssumeRoleWithWebIdentity share."""
 
     @property
     def role_session_name(self) -> str:
@@ -37,28 +36,29 @@ class RoleRequest(Protocol):
 
     @property
     def policy(self) -> str | None:
-        """A session policy."""
+        """An inline session policy."""
 
     @property
     def policy_arns(self) -> list[PolicyDescriptorType] | None:
-        """Managed policies that limit the session too."""
+        """Managed policies to use as session policies."""
 
     @property
     def duration_seconds(self) -> int | None:
-        """How long the session is to last."""
+        """The requested duration of the session."""
 
 
 def find_role(asked: Asked, arn: str) -> Identity | None:
-    """Return the role if it exists and has a trust policy, without which it admits nobody."""
+    """Return the role if it exists and has a trust policy. A role without one cannot be assumed."""
     found = asked.index.identities.get(arn)
     return found if found is not None and found.kind == "role" and found.trust else None
 
 
-def open_session(asked: Asked, role: Identity, request: RoleRequest, **members: Any) -> Done:  # noqa: ANN401, members
-    """Return what came of a request for a role, with its session; ``members`` are further ones of the session.
+def open_session(asked: Asked, role: Identity, request: RoleRequest, **members: Any) -> Done:  # noqa: ANN401
+    """Return a result with a new session of the role. ``session_fields`` are further fields of the session.
 
-    The session ends with its chain at the latest. Raises ServiceError ValidationError for a duration that the role does
-    not allow, MalformedPolicyDocument, PackedPolicyTooLarge, and ExpiredToken if the chain is ending or ended.
+    The session expires no later than its role chain. Raises ServiceError ValidationError for a duration that the role
+    does not allow, MalformedPolicyDocument, PackedPolicyTooLarge, or ExpiredToken if the chain is revoked or about to
+    expire.
     """
     session = StsSession(
         key=asked.new_key("ASIA"),
@@ -90,7 +90,6 @@ def open_session(asked: Asked, role: Identity, request: RoleRequest, **members: 
 
 
 def _seconds(wanted: int | None, role: Identity, session: StsSession) -> int:
-    """Return how long the session lasts."""
     if wanted is not None and wanted > role.longest:
         raise invalid("The requested DurationSeconds exceeds the MaxSessionDuration set for this role.")
     if wanted is not None and wanted > session.longest_link:
@@ -110,7 +109,7 @@ def _inline(policy: str | None) -> Iterable[str]:
 
 
 def _managed(asked: Asked, role: Identity, named: Iterable[PolicyDescriptorType]) -> Iterable[str]:
-    """Yield the present texts of managed policies; raises ServiceError for one that the account does not have."""
+    """Yield the current documents of managed policies; raises ServiceError if the role's account lacks one."""
     arns = [one.arn for one in named]
     if len(arns) > _MOST_MANAGED:
         raise invalid(f"At most {_MOST_MANAGED} managed policies can limit a session.")
@@ -132,5 +131,5 @@ def _content(session: StsSession, role: Identity) -> dict[str, Content]:
 
 
 def _share(session: StsSession) -> int:
-    """Return how much of the space its policies and tags take, in per cent, rounded up."""
+    """Return how much of their size limit the session's policies and tags use, rounded up."""
     return -(-session.size * 100 // SIZE)

@@ -1,4 +1,4 @@
-"""Roles of AWS IAM, with their trust policies."""
+"""IAM operations on roles and their trust policies."""
 
 from typing import Final
 from urllib.parse import quote
@@ -28,7 +28,6 @@ from keystead.errors import ServiceError
 
 
 def _listed(role: Identity, names: PrincipalNames) -> dict[str, Content]:
-    """Return what lists show of a role."""
     trust: dict[str, Content] = (
         {"AssumeRolePolicyDocument": quote(shown_trust_policy(role.trust, names), safe="")} if role.trust else {}
     )
@@ -49,7 +48,7 @@ def _shown(role: Identity, names: PrincipalNames, **more: Content) -> dict[str, 
 
 
 def _refuse_sign_in(seconds: int | None) -> None:
-    """Raise ServiceError InvalidInput for a limit on sessions of AWS Sign-In, which would limit nothing here."""
+    """Raise ServiceError InvalidInput if MaxSigninSessionDuration is set, because it would have no effect."""
     if seconds is not None:
         raise ServiceError("InvalidInput", "MaxSigninSessionDuration is not supported: nobody signs in to a console.")
 
@@ -83,7 +82,7 @@ def _list_roles(asked: Asked, request: iam_shapes.ListRolesRequest) -> Done:
 
 
 def _update_role(asked: Asked, request: iam_shapes.UpdateRoleRequest) -> Done:
-    """Change a role. Without a maximum for its sessions it is an hour again, as AWS IAM documents it."""
+    """Update a role. Omitting MaxSessionDuration resets it to one hour, as AWS IAM documents."""
     role = subject(ROLE, "iam:UpdateRole", asked, request)
     _refuse_sign_in(request.max_signin_session_duration)
     description = role.description if request.description is None else request.description

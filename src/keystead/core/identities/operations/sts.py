@@ -1,4 +1,4 @@
-"""GetCallerIdentity of AWS STS, which many clients call first."""
+"""STS GetCallerIdentity, which many clients call before anything else."""
 
 from keystead.core.identities.operations.operation import Asked, Done, IdentityOperation
 from keystead.core.protocols.aws_query import decoding

@@ -1,7 +1,8 @@
-"""The users and roles that operations of AWS IAM are about. All of them are in the caller's own account.
+"""Shared steps of the IAM operations on users and roles: lookup, authorization, creation and replacement.
 
-Every function that returns one has judged the caller before: by the ARN with its path, by its tags and by its
-permissions boundary. So whoever may manage the users below a path, or those within a boundary, reaches no others.
+Operations reach only identities in the caller's own account. The ``authorize_and_*`` functions evaluate the caller's
+policies against the identity's full ARN, its tags and its permissions boundary. So a caller who may manage only the
+users below a path, or within a boundary, cannot reach any others.
 """
 
 from collections.abc import Callable, Mapping
@@ -27,22 +28,22 @@ from keystead.identifiers import PARTITION, AccountId
 
 _NOTHING: Final[Mapping[str, Values]] = MappingProxyType({})
 BOUNDARY: Final = "iam:permissionsboundary"
-"""The condition key for the ARN of a permissions boundary: the requested one, or else that of the identity."""
+"""Its value is the ARN of the requested permissions boundary, or else of the identity's current one."""
 
 
 class IdentityKind(msgspec.Struct, frozen=True):
-    """Users or roles, which have many operations in common."""
+    """Describes users or roles, so that both can share the implementation of an operation."""
 
     noun: str
-    """As in the names of operations."""
+    """The word in operation names: ``User`` or ``Role``."""
     prefix: str
-    """Of unique ids."""
+    """The prefix of unique ids."""
     most: int
-    """Maximum in an account, as in AWS IAM."""
+    """The same limit as in AWS IAM."""
 
     @property
     def word(self) -> str:
-        """As in ARNs."""
+        """The resource type in ARNs: ``user`` or ``role``."""
         return self.noun.lower()
 
     def name_in(self, request: object) -> str:
@@ -55,7 +56,7 @@ ROLE: Final = IdentityKind("Role", "AROA", 1_000)
 
 
 def operation(name: str, run: Callable[[Asked, Any], Done], *, changes: bool = False) -> IdentityOperation:
-    """Return an operation of AWS IAM with the parameters of its service model."""
+    """Return an IAM operation that takes the parameters which the service model defines for this name."""
     shape = getattr(iam_shapes, f"{name}Request")
 
     def run_for(asked: Asked, request: Any) -> Done:  # noqa: ANN401, one for each operation
@@ -66,9 +67,9 @@ def operation(name: str, run: Callable[[Asked, Any], Done], *, changes: bool = F
 
 
 def _require_lasting(caller: Caller) -> None:
-    """Raise ServiceError InvalidClientTokenId for a session of a user without a second factor, as AWS IAM does.
+    """Raise ServiceError InvalidClientTokenId for a user's session without MFA, as AWS IAM does.
 
-    Whoever finds such a session could make an access key with it, which lasts.
+    Otherwise anyone who stole such a session could use it to create a permanent access key.
     """
     session = caller.session
     if session is not None and not session.second_factor and (caller.attached is None or not caller.attached.role):
@@ -78,7 +79,7 @@ def _require_lasting(caller: Caller) -> None:
 def of_both(
     verb: str, rest: str, run: Callable[[IdentityKind, str, Asked, Any], Done], *, changes: bool = False
 ) -> tuple[IdentityOperation, IdentityOperation]:
-    """Return an operation that users and roles have in common, such as ``Put`` and ``Policy``, for each of them."""
+    """Return two operations with one handler. ``Put`` and ``Policy`` give PutUserPolicy and PutRolePolicy."""
     user, role = (
         operation(f"{verb}{kind.noun}{rest}", partial(run, kind, f"iam:{verb}{kind.noun}{rest}"), changes=changes)
         for kind in (USER, ROLE)
@@ -104,17 +105,17 @@ def name_in(arn: str) -> str:
 def subject(
     kind: IdentityKind, action: str, asked: Asked, request: object, stated: Mapping[str, Values] = _NOTHING
 ) -> Identity:
-    """Return the user or role that a request names.
+    """Return the user or role that a request names, if the caller may perform the action on it.
 
-    ``stated`` has the condition keys of the request's other parameters. Raises ServiceError: AccessDenied, and
-    NoSuchEntity for a caller who may do this to anybody of that name.
+    ``condition_values`` has the condition keys from the request's other parameters. Raises ServiceError AccessDenied,
+    or NoSuchEntity if the identity is missing and the caller would be allowed to act on that name.
     """
     account, name = asked.signer.account, kind.name_in(request)
     found = _find_in_store(asked, asked.index.identities_by_name.get((account, kind.word, name)))
     arn = arn_below(account, kind.word, "/", name) if found is None else found.arn
     try:
         asked.judge(action, arn, stated if found is None else {**conditions_of(found), **stated})
-    except AccessDenied as denied:  # worded as AWS IAM does: the path would tell a stranger that there is one
+    except AccessDenied as denied:  # worded as in AWS IAM, because the path would reveal that the identity exists
         raise ServiceError(denied.code, (denied.message or "").replace(arn, f"{kind.word} {name}")) from None
     if found is None:
         raise no_such(kind, name)
@@ -122,7 +123,7 @@ def subject(
 
 
 def signer_or_subject(action: str, asked: Asked, request: Any) -> Identity:  # noqa: ANN401, one of several requests
-    """Return the user that a request names, or else whoever signed it; raises ServiceError as ``subject`` does."""
+    """Return the user that a request names, by default the caller; raises as ``authorize_and_find_identity``."""
     if request.user_name is not None:
         return subject(USER, action, asked, request)
     caller = asked.signer
@@ -152,24 +153,24 @@ def of_kind(asked: Asked, kind: IdentityKind) -> list[Identity]:
 
 
 def conditions_of(identity: Identity) -> dict[str, Values]:
-    """Return the condition keys that follow from a user or role."""
+    """Return the condition keys that describe a user or role as the resource of a request."""
     tags = identity.tags.items()
     boundary: dict[str, Values] = {BOUNDARY: identity.boundary} if identity.has_managed_boundary else {}
     return {**values_by_key("aws:resourcetag/", tags), **values_by_key("iam:resourcetag/", tags), **boundary}
 
 
 def new_identity(kind: IdentityKind, asked: Asked, request: Any) -> Identity:  # noqa: ANN401, CreateUser or CreateRole
-    """Return the user or role that a request describes.
+    """Return the new user or role that a CreateUser or CreateRole request describes.
 
-    Raises ServiceError: AccessDenied, EntityAlreadyExists, LimitExceeded, InvalidInput, and NoSuchEntity for a
-    permissions boundary that does not exist.
+    Raises ServiceError AccessDenied, EntityAlreadyExists, LimitExceeded, InvalidInput, or NoSuchEntity if the
+    permissions boundary does not exist.
     """
     account, name = asked.signer.account, kind.name_in(request)
     arn, tags = arn_below(account, kind.word, request.path or "/", name), requested_tags(request.tags)
     boundary = request.permissions_boundary or ""
     stated: dict[str, Values] = {BOUNDARY: boundary} if boundary else {}
     asked.judge(f"iam:Create{kind.noun}", arn, {**of_request(tags), **stated})
-    if tags:  # policies give rights by them, so whoever may not set tags must not bring them along
+    if tags:  # tags can grant permissions, so setting them at creation needs the permission to tag
         asked.judge(f"iam:Tag{kind.noun}", arn, of_request(tags))
     require_free_name(kind, asked, name)
     if asked.index.kind_counts.get((account, kind.word), 0) >= kind.most:
@@ -179,7 +180,7 @@ def new_identity(kind: IdentityKind, asked: Asked, request: Any) -> Identity:  #
 
 
 def require_free_name(kind: IdentityKind, asked: Asked, name: str, renamed: Identity | None = None) -> None:
-    """Raise ServiceError EntityAlreadyExists if a user or role has this name, on whatever path and in whatever case."""
+    """Raise ServiceError EntityAlreadyExists if another identity has this name, ignoring path and case."""
     own_uses = int(renamed is not None and renamed.name[2].lower() == name.lower())
     if asked.index.name_counts.get((asked.signer.account, kind.word, name.lower()), 0) > own_uses:
         raise ServiceError("EntityAlreadyExists", f"{kind.noun} with name {name} already exists.")
@@ -198,9 +199,9 @@ def own_policy(asked: Asked, arn: str) -> ManagedPolicy | None:
 
 
 def with_identity(stored: StoredRegister, before: Identity | None, after: Identity | None) -> StoredRegister:
-    """Return the register with a user or role added, replaced or removed.
+    """Return the store with ``before`` replaced by ``after``. Pass None for one of them to add or remove.
 
-    Raises ServiceError LimitExceeded if the policies do not fit into the proofs of its requests.
+    Raises ServiceError LimitExceeded if the identity's policies would be too large for a proof.
     """
     added = () if after is None else (after,)
     require_fitting(stored, added)
@@ -210,7 +211,7 @@ def with_identity(stored: StoredRegister, before: Identity | None, after: Identi
 
 
 def require_fitting(stored: StoredRegister, identities: Register) -> None:
-    """Raise ServiceError LimitExceeded if the policies of one of these do not fit into the proofs of its requests."""
+    """Raise ServiceError LimitExceeded if the policies of one of these identities are too large for a proof."""
     needs_texts = any(identity.managed or identity.has_managed_boundary for identity in identities)
     texts = texts_in_force(stored.policies) if needs_texts else {}
     for identity in identities:

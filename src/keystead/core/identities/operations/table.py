@@ -1,4 +1,4 @@
-"""All operations of AWS STS and AWS IAM that the identity service answers."""
+"""The table of all supported STS and IAM operations."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -20,8 +20,8 @@ from keystead.core.identities.operations.web_identity import ASSUME_ROLE_WITH_WE
 
 OPERATIONS: Final[Mapping[tuple[str, str], IdentityOperation]] = MappingProxyType(
     {
-        (one.service, one.name): one
-        for one in (
+        (operation.service, operation.name): operation
+        for operation in (
             ASSUME_ROLE,
             ASSUME_ROLE_WITH_WEB_IDENTITY,
             GET_CALLER_IDENTITY,
@@ -35,4 +35,4 @@ OPERATIONS: Final[Mapping[tuple[str, str], IdentityOperation]] = MappingProxyTyp
         )
     }
 )
-"""By service and name."""
+"""Operations by service and name."""

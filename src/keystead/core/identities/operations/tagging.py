@@ -1,4 +1,4 @@
-"""Tags of users, roles and managed policies. Their names are compared without regard to case, and shown as given."""
+"""Tags of users, roles and managed policies. Tag keys are compared case-insensitively, and keep their case."""
 
 from collections.abc import Iterable, Mapping
 from typing import Final
@@ -25,7 +25,7 @@ def requested_tags(tags: Iterable[Tag] | None) -> dict[str, str]:
 
 
 def with_tags(before: Mapping[str, str], added: Mapping[str, str]) -> dict[str, str]:
-    """Return tags with others in place of those with the same names; raises ServiceError LimitExceeded."""
+    """Return the tags with others added, replacing those with the same key; raises ServiceError LimitExceeded."""
     tags = {**without_tags(before, added), **added}
     if len(tags) > MOST_TAGS:
         raise ServiceError("LimitExceeded", f"Cannot exceed quota for TagsPerResource: {MOST_TAGS}")
@@ -33,24 +33,24 @@ def with_tags(before: Mapping[str, str], added: Mapping[str, str]) -> dict[str, 
 
 
 def without_tags(before: Mapping[str, str], names: Iterable[str]) -> dict[str, str]:
-    """Return tags without those with these names."""
+    """Return the tags except those with these keys."""
     gone = {ignoring_case(name) for name in names}
     return {name: value for name, value in before.items() if ignoring_case(name) not in gone}
 
 
 def of_request(tags: Mapping[str, str]) -> dict[str, Values]:
-    """Return the condition keys of a request for these tags."""
+    """Return the condition keys ``aws:RequestTag/*`` and ``aws:TagKeys`` for a request that sets these tags."""
     return {**values_by_key("aws:requesttag/", tags.items()), **of_names(tags)}
 
 
 def of_names(names: Iterable[str]) -> dict[str, Values]:
-    """Return the condition key of the names of tags in a request."""
+    """Return the condition key ``aws:TagKeys`` for a request that names these tag keys."""
     found = tuple(names)
     return {"aws:tagkeys": found} if found else {}
 
 
 def tags_page(request: Paged, tags: Mapping[str, str]) -> Done:
-    """Return the answer to a request for the tags of something."""
+    """Return one page of the response to ListUserTags, ListRoleTags or ListPolicyTags."""
     shown, following = page(request, numbered(_shown(tags)), number_of)
     return Done(content={"Tags": [tag for _, tag in shown], **following})
 
@@ -60,5 +60,5 @@ def _shown(tags: Mapping[str, str]) -> list[Content]:
 
 
 def shown_tags(tags: Mapping[str, str]) -> dict[str, Content]:
-    """Return the tags as a member of what has them; nothing without any."""
+    """Return the Tags member of a response; nothing if there are no tags."""
     return {"Tags": _shown(tags)} if tags else {}

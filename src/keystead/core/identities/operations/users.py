@@ -1,4 +1,4 @@
-"""Users of AWS IAM."""
+"""IAM operations on users."""
 
 from typing import Final
 
@@ -27,7 +27,10 @@ from keystead.core.protocols.aws_query.rendering import Content
 
 
 def shown_boundary(identity: Identity) -> dict[str, Content]:
-    """Return the permissions boundary as a member of a user or role. One that the host's command set has no ARN."""
+    """Return the PermissionsBoundary member of a response. A boundary set by ``keystead principal`` is omitted.
+
+    Such a boundary has no ARN to show.
+    """
     if not identity.has_managed_boundary:
         return {}
     kind = "PermissionsBoundaryPolicy"
@@ -37,7 +40,7 @@ def shown_boundary(identity: Identity) -> dict[str, Content]:
 
 
 def _listed(user: Identity) -> dict[str, Content]:
-    """Return what lists show of a user. A root user has no name."""
+    """Render a user for ListUsers. A root user has no name or path."""
     named: dict[str, Content] = {} if user.kind == "root" else {"Path": path_in(user.arn), "UserName": user.name[2]}
     return {**named, "UserId": user.unique_id, "Arn": user.arn, "CreateDate": iso_time(user.created)}
 
@@ -64,9 +67,9 @@ def _list_users(asked: Asked, request: iam_shapes.ListUsersRequest) -> Done:
 
 
 def _update_user(asked: Asked, request: iam_shapes.UpdateUserRequest) -> Done:
-    """Rename or move a user. The caller needs the permission for the former and for the new ARN.
+    """Rename a user or change its path. The caller needs permission for both the old and the new ARN.
 
-    Policies find users by their ARNs, so a new one can change what a user may do.
+    Policies refer to users by ARN, so a new ARN can change the user's permissions.
     """
     user = subject(USER, "iam:UpdateUser", asked, request)
     name = request.new_user_name or user.name[2]

@@ -1,6 +1,6 @@
-"""AssumeRoleWithWebIdentity of AWS STS: a program or person takes a role with the token of an identity provider.
+"""STS AssumeRoleWithWebIdentity: exchanges a token from an identity provider for a role's credentials.
 
-Nobody signs the request. The token shows who asks, and the trust policy of the role says whom it admits.
+The request is unsigned. The token identifies the caller, and the role's trust policy decides whether to allow it.
 """
 
 from typing import Final
@@ -41,9 +41,9 @@ def _assume_role(asked: Asked, request: AssumeRoleWithWebIdentityRequest) -> Don
 
 
 def _require(asked: Asked, role: Identity, shown: WebIdentity, session_name: str) -> None:
-    """Raise ServiceError AccessDenied unless the trust policy admits whom the token is about.
+    """Raise ServiceError AccessDenied unless the trust policy allows the token's subject to assume the role.
 
-    The message is the same for a role that does not exist, and says nothing of its trust policy.
+    The message is the same as for a missing role, and reveals nothing about the trust policy.
     """
     context: dict[str, Values] = {
         **asked.context,

@@ -1,4 +1,4 @@
-"""Decodes the form in the body of a request, strictly: it has one reading, or is refused."""
+"""Strict decoder for form-encoded request bodies. A body that could be read in two ways is rejected."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,42 +18,41 @@ CONTENT_TYPE: Final = "application/x-www-form-urlencoded"
 STS: Final = "sts"
 IAM: Final = "iam"
 VERSIONS: Final[Mapping[str, str]] = MappingProxyType({STS: "2011-06-15", IAM: "2010-05-08"})
-"""The version of each service, which a request names."""
+"""The value of the Version parameter for each service."""
 LONGEST_BODY: Final = 131_072
-"""Bytes of a body: the longest policy fits, with each character escaped."""
+"""Large enough for the longest policy with every character percent-encoded."""
 _MOST: Final = 1_000
-"""Parameters of a request."""
 _NAME: Final = re.compile(r"[A-Za-z0-9]{1,128}(?:\.[A-Za-z0-9]{1,128}){0,7}")
-"""Of a parameter, such as ``Tags.member.1.Key``."""
+"""Matches names such as ``Tags.member.1.Key``."""
 _MAX_DIGITS: Final = 20
 """Python refuses to convert a number with thousands of digits."""
 _MEMBER: Final = "member"
 _ENCODED: Final = re.compile(rb"(?:[^%]|%[0-9A-Fa-f]{2})*")
 UNPRINTABLE: Final = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
-"""Characters that the XML of an answer cannot have."""
+"""Matches characters that an XML response cannot contain."""
 
 Value: TypeAlias = "str | Mapping[str, Value] | Sequence[Value]"
 S = TypeVar("S", bound=Shape)
 
 
 class Form(msgspec.Struct, frozen=True):
-    """What a request asks. ``repr`` omits the parameters, because some are secret."""
+    """A decoded request. ``repr`` omits the parameters, because some are secret."""
 
     service: str
     """``STS`` or ``IAM``."""
     action: str
     parameters: Mapping[str, Value]
-    """Nested, and not typed yet."""
+    """Nested by the dots in their names, but not yet converted to their types."""
 
     def __repr__(self) -> str:
         return f"Form({self.service}:{self.action})"
 
 
 def decode(body: bytes) -> Form:
-    """Return the form in a body.
+    """Decode a request body.
 
-    Raises ServiceError: InvalidAction without an action of a known service and version, ValidationError if the form is
-    malformed or too long.
+    Raises ServiceError InvalidAction if the action is missing or the API version is unknown, or ValidationError if the
+    form is malformed or too long.
     """
     if len(body) > LONGEST_BODY or body.count(b"&") >= _MOST:
         raise invalid("The request is too long.")
@@ -89,7 +88,7 @@ def _text(encoded: bytes) -> str:
 
 
 def _nested(texts: Mapping[str, str]) -> dict[str, Value]:
-    """Return the parameters with the structures and lists that their names tell."""
+    """Return the parameters as the structures and lists that their dotted names describe."""
     root: dict[str, object] = {}
     for name, text in texts.items():
         if _NAME.fullmatch(name) is None:
@@ -108,7 +107,7 @@ def _nested(texts: Mapping[str, str]) -> dict[str, Value]:
 
 
 def _listed(value: object) -> Value:
-    """Return a value with lists in place of structures whose only member is ``member``."""
+    """Replace each structure whose only member is ``member`` with a list."""
     if not isinstance(value, dict):
         return cast(str, value)
     members = value.get(_MEMBER) if len(value) == 1 else None
@@ -121,9 +120,9 @@ def _listed(value: object) -> Value:
 
 
 def parameters(form: Form, shape: type[S]) -> S:
-    """Return the parameters as the service model has them; raises ServiceError ValidationError.
+    """Convert the parameters to the request shape of the service model; raises ServiceError ValidationError.
 
-    An unknown parameter is refused: it might restrict what is asked.
+    An unknown parameter is rejected rather than ignored, because it might be meant to restrict the request.
     """
     declared = _declared(shape)
     unknown = form.parameters.keys() - declared.keys()
@@ -136,24 +135,24 @@ def parameters(form: Form, shape: type[S]) -> S:
         clauses = list(_clauses(declared, given)) or [str(error)]
         errors = "error" if len(clauses) == 1 else "errors"
         raise invalid(f"{len(clauses)} validation {errors} detected: {'; '.join(clauses)}") from None
-    if len(request.present()) < len(given):  # msgspec takes the text null for a missing number or list
+    if len(request.present()) < len(given):  # msgspec treats the string "null" as a missing number or list
         raise invalid("A number or a list is null.")
     return request
 
 
 @cache
 def _declared(shape: type[Shape]) -> Mapping[str, inspect.Field]:
-    """Return the members of a shape by their names in forms."""
+    """Return the members of a shape by parameter name."""
     return {field.encode_name: field for field in cast(inspect.StructType, inspect.type_info(shape)).fields}
 
 
 def _with_empty_list(declared: inspect.Type, value: Value) -> Value:
-    """Return an empty list for an empty text, as clients write one."""
+    """Convert an empty string to an empty list if a list is expected, because clients encode empty lists that way."""
     return [] if value == "" and isinstance(kind_of(declared).type, inspect.ListType) else value
 
 
 def _clauses(declared: Mapping[str, inspect.Field], given: Mapping[str, Value]) -> Iterator[str]:
-    """Yield what is wrong with each parameter, worded as AWS words it. Nothing inside of structures and lists."""
+    """Yield each violated constraint in AWS's wording, for top-level parameters only."""
     for name, field in declared.items():
         place, value, kind = f"{name[:1].lower()}{name[1:]}", given.get(name), kind_of(field.type)
         if value is None:
