@@ -214,7 +214,7 @@ def _with_key_dropped(before: DomainState, change: change_request.DropDomainKey,
     after = before
     for parked in change.parked:
         after = _without(after, ModuleId(parked))
-    # Stops a minority of members from parking the others and continuing as a fork.
+    # Parked members give no promise. Only a remaining majority ensures that a competing token cannot be installed too.
     if 2 * len(after.active) <= len(before.active):
         raise StateMismatch("a drop must keep a majority of the active members: remove lost members first")
     renewed = [member_with_offer(after, predecessor, change.key, offer) for offer in change.offers]

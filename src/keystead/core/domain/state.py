@@ -54,7 +54,7 @@ class SlotKind(IntEnum):
     """
 
     FILE = 1
-    """A secret in a file: an old copy of the disk still opens former keys."""
+    """A secret in a file: an old copy of the disk still opens previous keys."""
     MEMORY = 2
     """The memory of other modules: the module can only restart while one of them runs."""
     PKCS11 = 3

@@ -31,7 +31,7 @@ class AttestationVerifier:
         # Stops the replay of an old document, whose environment may no longer be in the attested state.
         if abs(now - parsed.timestamp) > FRESH_MS:
             raise SignatureError("the attestation document is more than five minutes old, or from the future")
-        # Reject an unusable public key now, before the operation has generated or decrypted a secret.
+        # Stops a secret from being encrypted to an RSA key that is too short.
         recipient_key(parsed.public_key)
         # Stops a caller from forging measurements to satisfy a key policy, or from naming a public key of its own
         # (M20).

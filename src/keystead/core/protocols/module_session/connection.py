@@ -80,7 +80,7 @@ class ModuleEnd:
         if attach.operator != owner.operator:
             raise WrongOperator("the session belongs to another operator")
         _check_expiry(owner, now)
-        # The token is not secret, so attaching proves nothing. Only the holder of the session key can make a frame.
+        # Tokens travel unencrypted, so attaching proves nothing. Only the holder of the session key can make a frame.
         self._frames = module_end(session_key, Route.of(self.greeting, attach.client_nonce))
         self._owner = owner
         self.state = after

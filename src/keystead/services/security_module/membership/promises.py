@@ -203,8 +203,8 @@ def _require_retired(record: MembershipRecord, current: InstalledDomain, success
     if not isinstance(change, DropDomainKey):
         return
     since = next((retirement.since for retirement in record.retired if retirement.key == change.key), None)
-    # Dropping a domain key is irreversible. The module times the waiting period by its own clock, so that no request
-    # can shorten it.
+    # Dropping a domain key is irreversible. Each member times the waiting period by its own clock, so that the
+    # coordinator (T5) cannot skip it.
     if since is None or now - since < current.state.parameters.retirement:
         raise TooEarly("the domain key has not been retired here for the time that the domain requires")
 

@@ -161,7 +161,7 @@ def issue(
     pass through.
     """
     approved = change_request.APPROVED_CODEC.decode(encoded_request)
-    # Verify the quorum first: otherwise any caller could have the domain keys sealed to a member of their choice.
+    # The quorum check stops a caller from having the domain keys sealed to a member of their own choice.
     request = succession.approve(predecessor, predecessor_hash, approved, now)
     keys = dict(domain_keys)
     commitments = {entry.id: entry.commitment for entry in predecessor.domain_keys}
