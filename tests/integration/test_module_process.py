@@ -14,17 +14,8 @@ import pytest
 
 from tests.acceptance.service import keystead
 
-PACKAGES = {"_cffi_backend", "cbor2", "cryptography", "msgspec", "typing_extensions", "uvloop"}
-"""The module's run-time dependencies, with what cryptography itself loads."""
 CAP_IPC_LOCK = 1 << 14
 """Bit of the capability to lock as much memory as one likes (capabilities(7))."""
-LOADED = """
-import sys
-import keystead.bootstrap.security_module
-folders = {name.partition(".")[0] for name, module in sys.modules.items()
-           if "site-packages" in (getattr(module, "__file__", None) or "")}
-print(*sorted(folders - {"_distutils_hack", "sitecustomize"}))
-"""
 
 BROKEN = """
 import sys
@@ -58,11 +49,6 @@ def _enable_core_dumps() -> None:
 def _run(folder: Path) -> tuple[int, str]:
     with _start(folder) as process:
         return process.wait(), process.stderr.read().decode() if process.stderr else ""
-
-
-def test_it_imports_only_its_declared_dependencies() -> None:
-    loaded = subprocess.run([sys.executable, "-c", LOADED], capture_output=True, text=True, check=True)
-    assert set(loaded.stdout.split()) <= PACKAGES
 
 
 @pytest.mark.slow

@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -20,12 +21,36 @@ UNNEEDED = {
     "keystores": {"keystead.core.operations.table"},
 }
 """Modules that take long to load."""
+SECURITY_MODULE_IMPORTS = Path(__file__).with_name("security_module_imports.txt")
+"""The Keystead modules and third-party packages that run next to the domain keys, one name per line."""
+LIST_SECURITY_MODULE_IMPORTS = """
+import sys
+at_startup = set(sys.modules)
+import keystead.__main__
+import keystead.bootstrap.security_module
+import keystead.services.security_module.attestation  # loaded only if roots of trust are configured
+for name in sys.modules.keys() - at_startup:
+    package = name.partition(".")[0]
+    if package == "keystead":
+        print(name)
+    elif package not in sys.stdlib_module_names and getattr(sys.modules[name], "__file__", None):
+        print(package)
+"""
 
 
 def loaded_by(program: str) -> set[str]:
     """Return the modules that a program has imported at its end."""
     command = [sys.executable, "-c", f"{program}\nimport sys; print(*sys.modules)"]
     return set(subprocess.run(command, capture_output=True, text=True, check=True).stdout.split())
+
+
+def test_the_security_module_loads_exactly_the_listed_code() -> None:
+    """Every import enlarges the trusted computing base, whose size the threat model states."""
+    command = [sys.executable, "-c", LIST_SECURITY_MODULE_IMPORTS]
+    loaded = set(subprocess.run(command, capture_output=True, text=True, check=True).stdout.split())
+    listed = set(SECURITY_MODULE_IMPORTS.read_text().split())
+    assert loaded - listed == set(), f"avoid these imports, or add them to {SECURITY_MODULE_IMPORTS.name}"
+    assert listed - loaded == set(), f"remove these from {SECURITY_MODULE_IMPORTS.name}"
 
 
 def test_a_supervisor_that_comes_back_loads_no_more_than_it_needs() -> None:
