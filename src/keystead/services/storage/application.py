@@ -70,11 +70,10 @@ class Application:
         stored = StoredObjects(store, customers, amendments, randomness)
         changes = Changes(store, customers, stored, amendments, clock)
         transfers = Transfers(clock)
-        objects = Objects(store, customers, stored, changes, transfers, randomness)
+        components = (store, customers, stored, changes, amendments, transfers, randomness)
+        objects, copies, locks = Objects(*components), Copies(*components), ObjectLocks(*components)
         uploads = Uploads(store, customers, stored, transfers, randomness)
         buckets = Buckets(store, customers, records, amendments)
-        copies = Copies(store, customers, stored, changes, amendments, transfers, randomness)
-        locks = ObjectLocks(store, customers, stored, changes, amendments)
         listings = Listings(store, customers)
         self._store = store
         self._customers = customers

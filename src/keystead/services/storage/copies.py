@@ -28,18 +28,15 @@ from keystead.core.objects.documents import document
 from keystead.core.objects.headers import ENCRYPTION, KEY, STORAGE_CLASS
 from keystead.core.objects.key_requests import DIRECTIVE
 from keystead.core.objects.requests import ObjectRequest
-from keystead.core.ports import Randomness
 from keystead.errors import ServiceError
 from keystead.services.storage import streams
-from keystead.services.storage.amendments import Amendments
 from keystead.services.storage.answers import encryption_headers, object_headers, shown_etag, shown_time, xml_answer
-from keystead.services.storage.changes import Changes
-from keystead.services.storage.customers import Customers, ReceivedRequest
+from keystead.services.storage.customers import ReceivedRequest
 from keystead.services.storage.lifecycle_tags import LifecycleConflict
-from keystead.services.storage.object_store import ObjectStore, StoreError, unavailable
+from keystead.services.storage.object_handler import ObjectHandlerBase
+from keystead.services.storage.object_store import StoreError, unavailable
 from keystead.services.storage.objects import selected
-from keystead.services.storage.stored_objects import Found, Replaced, StoredObjects, place, until_undisturbed
-from keystead.services.storage.transfers import Transfers
+from keystead.services.storage.stored_objects import Found, Replaced, place, until_undisturbed
 from keystead.services.storage.versions import NULL_VERSION, VERSION_HEADER, read_versioning
 from keystead.services.storage.writes import WRITE_CONDITIONS, honours_conditions, write_object
 
@@ -48,26 +45,8 @@ class _SourceIsKept(Exception):
     """The source of a copy onto itself is a version that the copy does not replace."""
 
 
-class Copies:
+class Copies(ObjectHandlerBase):
     """Copies objects. Owned by one event loop."""
-
-    def __init__(
-        self,
-        store: ObjectStore,
-        customers: Customers,
-        stored: StoredObjects,
-        changes: Changes,
-        amendments: Amendments,
-        transfers: Transfers,
-        randomness: Randomness,
-    ) -> None:
-        self._store = store
-        self._customers = customers
-        self._stored = stored
-        self._changes = changes
-        self._amendments = amendments
-        self._transfers = transfers
-        self._randomness = randomness
 
     async def copy(self, received: ReceivedRequest, http: BaseRequest) -> Response:
         """Copy an object, or amend one whose copy would replace it."""

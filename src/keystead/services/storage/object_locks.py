@@ -9,31 +9,21 @@ from msgspec.structs import replace
 from keystead.core.objects.amendments import Amendment
 from keystead.core.objects.headers import BYPASS
 from keystead.errors import ServiceError
-from keystead.services.storage.amendments import Amendments
 from keystead.services.storage.answers import object_headers
 from keystead.services.storage.bodies import Body
-from keystead.services.storage.changes import Changes
-from keystead.services.storage.customers import Customers, ReceivedRequest
-from keystead.services.storage.object_store import ObjectStore, require_success
+from keystead.services.storage.customers import ReceivedRequest
+from keystead.services.storage.object_handler import ObjectHandlerBase
+from keystead.services.storage.object_store import require_success
 from keystead.services.storage.objects import selected
 from keystead.services.storage.store_products import StoreProduct
-from keystead.services.storage.stored_objects import Found, StoredObjects, place, version_query
+from keystead.services.storage.stored_objects import Found, place, version_query
 from keystead.services.storage.versions import NULL_VERSION, VERSION_HEADER
 
 _MAX_DOCUMENT_BYTES: Final = 65_536
 
 
-class ObjectLocks:
+class ObjectLocks(ObjectHandlerBase):
     """Serves PutObjectRetention and PutObjectLegalHold. Owned by one event loop."""
-
-    def __init__(
-        self, store: ObjectStore, customers: Customers, stored: StoredObjects, changes: Changes, amendments: Amendments
-    ) -> None:
-        self._store = store
-        self._customers = customers
-        self._stored = stored
-        self._changes = changes
-        self._amendments = amendments
 
     async def put(self, received: ReceivedRequest, http: BaseRequest) -> Response:
         """Change the retention period or the legal hold of a version."""

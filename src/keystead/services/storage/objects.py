@@ -17,7 +17,6 @@ from keystead.core.objects.descriptions import (
     own_description,
 )
 from keystead.core.objects.headers import BYPASS
-from keystead.core.ports import Randomness
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.primitives.secret import Secret
 from keystead.services.storage import streams
@@ -29,16 +28,15 @@ from keystead.services.storage.answers import (
     xml_answer,
 )
 from keystead.services.storage.bodies import Body
-from keystead.services.storage.changes import Changes
-from keystead.services.storage.customers import Customers, ReceivedRequest
+from keystead.services.storage.customers import ReceivedRequest
 from keystead.services.storage.deletions import Deletion, delete_one
-from keystead.services.storage.object_store import ObjectStore, StoreError
+from keystead.services.storage.object_handler import ObjectHandlerBase
+from keystead.services.storage.object_store import StoreError
 from keystead.services.storage.stored_objects import (
     Found,
-    StoredObjects,
     until_undisturbed,
 )
-from keystead.services.storage.transfers import Transfer, Transfers
+from keystead.services.storage.transfers import Transfer
 from keystead.services.storage.versions import explain_missing
 from keystead.services.storage.writes import WRITE_CONDITIONS, write_object
 
@@ -54,24 +52,8 @@ _NO_CONTENT: Final = 204
 _PARTIAL: Final = 206
 
 
-class Objects:
+class Objects(ObjectHandlerBase):
     """Serves requests on objects. Owned by one event loop."""
-
-    def __init__(
-        self,
-        store: ObjectStore,
-        customers: Customers,
-        stored: StoredObjects,
-        changes: Changes,
-        transfers: Transfers,
-        randomness: Randomness,
-    ) -> None:
-        self._store = store
-        self._customers = customers
-        self._stored = stored
-        self._changes = changes
-        self._transfers = transfers
-        self._randomness = randomness
 
     async def put(self, received: ReceivedRequest, http: BaseRequest) -> Response:
         """Store an object."""
