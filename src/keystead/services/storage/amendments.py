@@ -98,7 +98,17 @@ class Amendments:
     async def write(self, name: ObjectName, original: str, amendment: Amendment, replaced: str) -> bool:
         """Store an amendment in place of the one with this ETag, if any; return False if another one is there."""
         condition = {"if-match": replaced} if replaced else {"if-none-match": "*"}
-        return await self._store.put(amendment_name(name, original), encode_amendment(amendment), condition)
+        path, content = amendment_name(name, original), encode_amendment(amendment)
+        try:
+            return await self._store.put(path, content, condition)
+        except ServiceError as error:
+            if error.code != "ServiceUnavailable":
+                raise
+            # Ceph can give the loser of a race a server error instead of PreconditionFailed.
+            current, etag = await self._store.get(path)
+            if etag == replaced:
+                raise
+            return current == content
 
     async def list(self, name: ObjectName) -> tuple[str, ...]:
         """Return where the amendments under an object's name are; without a key, all of its bucket."""

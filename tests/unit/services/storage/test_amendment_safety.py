@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from keystead.admin.rewrapping_objects import _rewrapped
 from keystead.core.objects.amendments import decode_amendment, encode_amendment
+from keystead.core.objects.data_keys import write_tagging
 from keystead.core.objects.documents import document
 from keystead.core.objects.headers import KEY
 from keystead.core.objects.requests import ObjectName
@@ -94,6 +95,28 @@ def test_the_old_key_does_not_return_when_the_mark_of_the_bucket_is_lost():
         await installation.call("POST", "/bucket/old?rewrap", {KEY: installation.second})
         del installation.store.entries["keystead-system/amended/bucket"]
         assert (await installation.read())[1] == installation.second
+
+    within(scenario)
+
+
+class StoreThatFailsLosers(SimObjectStore):
+    """Gives a server error to a conditional write that loses a race, as Ceph can."""
+
+    async def _write(self, name, headers, body):
+        response = await super()._write(name, headers, body)
+        return StoreResponse(500) if response.status == 412 else response
+
+
+def test_concurrent_changes_succeed_if_the_store_gives_the_loser_a_server_error():
+    async def scenario(installation):
+        entries, installation.store = installation.store.entries, StoreThatFailsLosers(Random(1))
+        installation.store.entries = entries
+        responses = await asyncio.gather(
+            installation.call("POST", "/bucket/old?rewrap", {KEY: installation.second}),
+            *[installation.call("PUT", "/bucket/old?tagging", body=write_tagging({"a": "1"})) for _ in range(4)],
+        )
+        assert [response.status for response in responses] == [204, 200, 200, 200, 200]
+        assert (await installation.read())[1:3] == (installation.second, {"a": "1"})
 
     within(scenario)
 
