@@ -66,6 +66,10 @@ class Gateway:
         command = ["radosgw-admin", "--conf", self.credentials.with_name("ceph.conf"), "lc", "process"]
         subprocess.run(command, capture_output=True, timeout=_START_TIMEOUT_SECONDS, check=True)
 
+    def age_bucket(self, _bucket: str, days: int) -> None:
+        """Let this many of the gateway's one-second days pass."""
+        Event().wait(days)
+
 
 @contextmanager
 def running_radosgw(folder: Path) -> Iterator[Gateway]:

@@ -12,8 +12,8 @@ import pytest
 from tests.acceptance.s3_model.history import History
 from tests.acceptance.s3_model.machine import run_histories
 from tests.acceptance.s3_model.random_requests import FUTURE_DATES
-from tests.acceptance.s3_model.store_limits import REFUSAL, SEAWEEDFS
-from tests.acceptance.s3_model.targets import NO_RETRIES, create_target, run_embedded_maintenance
+from tests.acceptance.s3_model.store_limits import REFUSAL
+from tests.acceptance.s3_model.targets import NO_RETRIES, create_target
 from tests.acceptance.service import running
 from tests.acceptance.test_storage_service import object_store
 from tests.effort import effort
@@ -33,8 +33,7 @@ def installation(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def target(installation):
-    s3 = installation.s3(retries=NO_RETRIES)
-    return create_target(installation, s3, SEAWEEDFS, partial(run_embedded_maintenance, installation))
+    return create_target(installation, installation.s3(retries=NO_RETRIES))
 
 
 @pytest.fixture

@@ -1,17 +1,20 @@
 """Random histories with concurrent clients and kills, on the embedded object store and on Ceph's gateway."""
 
-from contextlib import suppress
+import tomllib
+from contextlib import closing, suppress
 from functools import partial
 from threading import Event
 
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
+from tests.acceptance.object_cleanup import Backend
 from tests.acceptance.radosgw import running_radosgw
 from tests.acceptance.s3_model.history import History
 from tests.acceptance.s3_model.machine import run_histories
+from tests.acceptance.s3_model.reference import ABORT_UPLOAD, DAYS_MEMBERS
 from tests.acceptance.s3_model.store_limits import RADOSGW, REFUSAL, SEAWEEDFS
-from tests.acceptance.s3_model.targets import NO_RETRIES, create_target, find_embedded_store, run_embedded_maintenance
+from tests.acceptance.s3_model.targets import NO_RETRIES, create_target, find_embedded_store
 from tests.acceptance.service import running
 from tests.acceptance.storage_process import running_storage
 from tests.cluster.control_plane import eventually
@@ -47,10 +50,17 @@ def process(request, installation, store):
 
 @pytest.fixture
 def target(request, installation, store, process):
-    apply_rules = partial(run_embedded_maintenance, installation)
+    gateway = request.getfixturevalue("gateway") if store == RADOSGW else None
+    return create_target(installation, process.s3(retries=NO_RETRIES), gateway)
+
+
+@pytest.fixture
+def backend(request, installation, store):
     if store == RADOSGW:
-        apply_rules = request.getfixturevalue("gateway").apply_lifecycle_rules
-    return create_target(installation, process.s3(retries=NO_RETRIES), store, apply_rules)
+        gateway = request.getfixturevalue("gateway")
+        return Backend(gateway.url, gateway.credentials)
+    configuration = tomllib.loads((installation.data / "run" / "storage.toml").read_text())
+    return Backend(configuration["object_store"], installation.data / configuration["object_store_credentials"])
 
 
 @pytest.mark.parametrize("store", [RADOSGW])
@@ -91,6 +101,47 @@ def test_killed_object_store(installation, target):
         eventually(is_usable, "the object store")
 
     run_histories(target, effort(2, 10), restarts=[restart])
+
+
+@pytest.mark.parametrize("is_versioned", [False, True])
+def test_lifecycle_rules_that_count_days_leave_no_records_behind(target, backend, is_versioned):
+    """Each action has a rule that is due and one that is not. Every key has two writes, an amendment and an upload."""
+    rules = {
+        f"{action}/{days}/": {action: {member: days}} for action, member in DAYS_MEMBERS.items() for days in (1, 10_000)
+    }
+    with closing(History(target)) as history:
+        if is_versioned:
+            history.call("put_bucket_versioning", VersioningConfiguration={"Status": "Enabled"})
+        backend.sweep(days_later=2)
+        uploads, upload_records = {}, {}
+        for key in (f"{prefix}a.txt" for prefix in rules):
+            for content in (b"first", b"second"):
+                history.call("put_object", Key=key, Body=content)
+                history.call("rewrap_object", Key=key, SSEKMSKeyId=target.kms_keys[0])
+            before = backend.list_records("uploads/")
+            uploads[key] = {
+                "Key": key,
+                "UploadId": history.call("create_multipart_upload", Key=key).members["UploadId"],
+            }
+            history.call("upload_part", **uploads[key], PartNumber=1, Body=b"part")
+            upload_records[key] = backend.list_records("uploads/") - before
+        listed = [{"ID": name, "Status": "Enabled", "Filter": {"Prefix": name}, **rules[name]} for name in rules]
+        history.call("put_bucket_lifecycle_configuration", LifecycleConfiguration={"Rules": listed})
+
+        history.expire_after(days=2)
+
+        aborted = uploads.pop(f"{ABORT_UPLOAD}/1/a.txt")
+        assert history.call("upload_part", **aborted, PartNumber=2, Body=b"too late").error == "NoSuchUpload"
+        for upload in (aborted, *uploads.values()):
+            history.call("list_parts", **upload)
+        backend.sweep(days_later=2)
+        remaining = backend.list_records("uploads/")
+        assert {key for key, records in upload_records.items() if records & remaining} == uploads.keys()
+        versions = [v for found in history.model.objects.values() for v in found if not v.is_delete_marker]
+        assert (
+            len(backend.list_records(f"amendments/{history.bucket}/")) == len(versions) == (11 if is_versioned else 5)
+        )
+        history.finish()
 
 
 @pytest.mark.parametrize("store", [RADOSGW])

@@ -108,7 +108,11 @@ class History:
 
         with ThreadPoolExecutor(len(requests)) as pool:
             exchanges = list(pool.map(send_later, requests, delays))
-        self._choose(list(permutations(exchanges)), self._observe({request.arguments["Key"] for request in requests}))
+        exchanges = [pair for pair in exchanges if not store_limits.is_lost_race(self._target.store, *pair)]
+        orders = list(permutations(exchanges))
+        if relaxed := store_limits.relax_racing_conditions(self.model, self._target.store, exchanges):
+            orders += permutations(relaxed)
+        self._choose(orders, self._observe({request.arguments["Key"] for request in requests}))
 
     def run_interrupted(self, request: Request, interrupt: Callable[[], None]) -> None:
         """Kill and restart a process during a request. Without a response, it has had its whole effect or none."""
@@ -131,9 +135,20 @@ class History:
         rules = [rule | {"Expiration": {"Date": _PAST_DATE}} for rule in self._lifecycle["Rules"]]
         if self.call("put_bucket_lifecycle_configuration", LifecycleConfiguration={"Rules": rules}).error:
             return
+        self._apply_lifecycle_rules(age_days=0)
+
+    def expire_after(self, days: int) -> None:
+        """Age everything in the bucket, have the store apply the lifecycle rules that count days, and remove them."""
+        self._log.append(f"{days} days pass")
+        self._target.age_bucket(self.bucket, days)
+        self._apply_lifecycle_rules(days)
+        self.call("list_multipart_uploads")
+
+    def _apply_lifecycle_rules(self, age_days: int) -> None:
         self._log.append("the store applies the lifecycle rules")
         self._target.apply_lifecycle_rules()
-        expired = self.model.find_expired_keys()
+        self.model.expire_noncurrent_versions_and_uploads(age_days)
+        expired = self.model.find_expired_keys(age_days)
         self.call("delete_bucket_lifecycle")
         markers = self._send(Request("list_object_versions")).members["DeleteMarkers"]
         store_limits.expire(self.model, expired, {key: version_id for key, version_id, latest in markers if latest})

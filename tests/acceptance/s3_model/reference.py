@@ -15,6 +15,9 @@ MIN_PART_BYTES = 5 * 1024**2
 HEADERS = ("CacheControl", "ContentDisposition", "ContentEncoding", "ContentLanguage", "ContentType", "Metadata")
 TOMORROW = datetime(2099, 1, 1, tzinfo=UTC)
 """Stands for the end of a default retention, which depends on the store's clock. Requests name later dates."""
+EXPIRE, EXPIRE_NONCURRENT, ABORT_UPLOAD = "Expiration", "NoncurrentVersionExpiration", "AbortIncompleteMultipartUpload"
+DAYS_MEMBERS = {EXPIRE: "Days", EXPIRE_NONCURRENT: "NoncurrentDays", ABORT_UPLOAD: "DaysAfterInitiation"}
+"""For each action of a lifecycle rule, the member that has its number of days."""
 Members = dict[str, Any]
 
 
@@ -60,10 +63,13 @@ class Upload:
 
 @dataclass(frozen=True)
 class LifecycleRule:
-    """Expires the current versions that it matches."""
+    """Applies one action to the current versions, noncurrent versions or uploads that it matches."""
 
     prefix: str
     tags: dict[str, str]
+    action: str
+    days: int
+    """The age at which the action is due; 0 for a rule with a date."""
 
     def matches(self, key: str, tags: dict[str, str]) -> bool:
         return key.startswith(self.prefix) and self.tags.items() <= tags.items()
@@ -79,13 +85,16 @@ def is_conditional(request: Members) -> bool:
 
 
 def parse_rules(configuration: Members) -> list[LifecycleRule]:
-    filters = [rule["Filter"].get("And", rule["Filter"]) for rule in configuration["Rules"]]
-    return [
-        LifecycleRule(
-            found.get("Prefix", ""), parse_tag_set(found.get("Tags", [found["Tag"]] if "Tag" in found else []))
-        )
-        for found in filters
-    ]
+    rules = []
+    for rule in configuration["Rules"]:
+        selection = rule["Filter"].get("And", rule["Filter"])
+        tags = parse_tag_set(selection.get("Tags", [selection["Tag"]] if "Tag" in selection else []))
+        rules += [
+            LifecycleRule(selection.get("Prefix", ""), tags, action, rule[action].get(member, 0))
+            for action, member in DAYS_MEMBERS.items()
+            if action in rule
+        ]
+    return rules
 
 
 def parse_tag_set(tag_set: list[Members]) -> dict[str, str]:
@@ -339,13 +348,24 @@ class Bucket:
         self.rules = []
         return {}
 
-    def find_expired_keys(self) -> list[str]:
-        """Return the keys whose current versions the lifecycle rules expire, once their date has come."""
+    def _is_due(self, action: str, key: str, tags: dict[str, str], age_days: int) -> bool:
+        return any(rule.action == action and rule.days <= age_days and rule.matches(key, tags) for rule in self.rules)
+
+    def expire_noncurrent_versions_and_uploads(self, age_days: int) -> None:
+        """Remove the noncurrent versions and uploads that the lifecycle rules expire at this age."""
+        for key, versions in self.objects.items():
+            versions[1:] = [v for v in versions[1:] if not self._is_due(EXPIRE_NONCURRENT, key, v.tags, age_days)]
+        for upload_id, upload in list(self.uploads.items()):
+            if self._is_due(ABORT_UPLOAD, upload.key, {}, age_days):
+                del self.uploads[upload_id]
+
+    def find_expired_keys(self, age_days: int) -> list[str]:
+        """Return the keys whose current versions the rules expire at this age, or once their date has come."""
         current = {key: versions[0] for key, versions in self.objects.items() if versions}
         return [
             key
             for key, version in current.items()
-            if not version.is_delete_marker and any(rule.matches(key, version.tags) for rule in self.rules)
+            if not version.is_delete_marker and self._is_due(EXPIRE, key, version.tags, age_days)
         ]
 
     def list_objects_v2(self, **request: Any) -> Members:

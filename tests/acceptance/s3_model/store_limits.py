@@ -83,6 +83,34 @@ def is_atomic(model: Bucket, request: Request) -> bool:
     return model.is_in_place(request.arguments) and not (model.rules and "Tagging" in request.arguments)
 
 
+def is_lost_race(store: str, request: Request, response: Response) -> bool:
+    """Whether Ceph gave a conditional write in a race a server error. The write must then have had no effect."""
+    return (store, response.error) == (RADOSGW, "ServiceUnavailable") and is_conditional(request.arguments)
+
+
+def relax_racing_conditions(
+    model: Bucket, store: str, exchanges: list[tuple[Request, Response]]
+) -> list[tuple[Request, Response]]:
+    """Return a race without the condition of its one successful conditional write; empty if no such leeway applies.
+
+    SeaweedFS orders versions by when their writes began, but tests a condition when its write ends. So an unconditional
+    write that is still running can end up below a conditional one that did not see it.
+    """
+    writes = [
+        request
+        for request, response in exchanges
+        if request.operation in ("put_object", "copy_object", "delete_object") and not response.error
+    ]
+    conditional = [request for request in writes if is_conditional(request.arguments)]
+    if (store, model.versioning) != (SEAWEEDFS, "Enabled") or len(conditional) != 1 or len(writes) == 1:
+        return []
+    arguments = {name: value for name, value in conditional[0].arguments.items() if not name.startswith("If")}
+    return [
+        (replace(request, arguments=arguments) if request is conditional[0] else request, response)
+        for request, response in exchanges
+    ]
+
+
 def absorb_unlisted_parts(model: Bucket, store: str, request: Request, response: Response) -> bool:
     """Whether a completion failed because Ceph wants all uploaded parts in the list; if so, record the attempt."""
     if (store, request.operation, response.error) != (RADOSGW, "complete_multipart_upload", "InvalidPart"):

@@ -2,15 +2,19 @@
 
 import json
 import subprocess
+import time
 import tomllib
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 from uuid import uuid4
 
 import psutil
 
+from tests.acceptance.radosgw import Gateway
 from tests.acceptance.s3_model.client import BucketClient
+from tests.acceptance.s3_model.store_limits import RADOSGW, SEAWEEDFS
 from tests.acceptance.service import Service
 
 NO_RETRIES = {"total_max_attempts": 1}
@@ -24,15 +28,24 @@ class Target:
     kms_keys: tuple[str, ...]
     apply_lifecycle_rules: Callable[[], None]
     """Has the store apply the rules of the current history now, and returns when it is done."""
+    age_bucket: Callable[[str, int], None]
+    """Makes everything in a bucket at least this many days older, as the store's lifecycle rules count them."""
 
 
-def create_target(service: Service, s3: Any, store: str, apply_lifecycle_rules: Callable[[], None]) -> Target:
-    """Return a target for an S3 client that does not retry. ``service`` has the KMS keys."""
+def create_target(service: Service, s3: Any, gateway: Gateway | None = None) -> Target:
+    """Return a target for an S3 client that does not retry.
+
+    ``service`` has the KMS keys, and also the object store unless a gateway is given.
+    """
     bucket = f"first-{uuid4().hex}"
     s3.create_bucket(Bucket=bucket)
     default_key = s3.put_object(Bucket=bucket, Key="first", Body=b"")["SSEKMSKeyId"]
     kms_keys = tuple(service.client().create_key()["KeyMetadata"]["Arn"] for _ in range(2))
-    return Target(store, BucketClient(s3), default_key, kms_keys, apply_lifecycle_rules)
+    client = BucketClient(s3)
+    if gateway is not None:
+        return Target(RADOSGW, client, default_key, kms_keys, gateway.apply_lifecycle_rules, gateway.age_bucket)
+    apply_rules, age_bucket = partial(run_embedded_maintenance, service), partial(age_embedded_bucket, service)
+    return Target(SEAWEEDFS, client, default_key, kms_keys, apply_rules, age_bucket)
 
 
 def find_embedded_store(service: Service) -> psutil.Process:
@@ -42,8 +55,29 @@ def find_embedded_store(service: Service) -> psutil.Process:
 
 def run_embedded_maintenance(service: Service) -> None:
     """Run the commands that the embedded SeaweedFS runs once an hour, which apply the lifecycle rules."""
+    settings = tomllib.loads((service.data / "object-store" / "master.toml").read_text())
+    _run_weed_shell(service, settings["master"]["maintenance"]["scripts"])
+
+
+def age_embedded_bucket(service: Service, bucket: str, days: int) -> None:
+    """Move the timestamps of the last hour back in SeaweedFS's metadata of a bucket. Its day cannot be shortened."""
+    export = service.data / f"{bucket}.meta"
+    _run_weed_shell(service, f"fs.meta.save -o {export} /buckets/{bucket}\n")
+    metadata, now = export.read_bytes(), int(time.time())
+    for seconds in range(now - 3_600, now + 1):
+        for encode in (_encode_varint, b"%d".__mod__):  # attributes, and extended attributes
+            metadata = metadata.replace(encode(seconds), encode(seconds - days * 86_400))
+    export.write_bytes(metadata)
+    _run_weed_shell(service, f"fs.meta.load {export}\n")
+
+
+def _encode_varint(seconds: int) -> bytes:
+    """Return a Unix time as Protocol Buffers encode it, which takes five bytes."""
+    return bytes((seconds >> shift) & 0x7F | (0x80 if shift < 28 else 0) for shift in range(0, 35, 7))
+
+
+def _run_weed_shell(service: Service, commands: str) -> None:
     folder = service.data / "object-store"
-    commands = tomllib.loads((folder / "master.toml").read_text())["master"]["maintenance"]["scripts"]
     _, _, filer, filer_grpc, master, master_grpc, *_ = json.loads((folder / "ports.json").read_text())
     servers = (f"-master=127.0.0.1:{master}.{master_grpc}", f"-filer=127.0.0.1:{filer}.{filer_grpc}")
     subprocess.run(
