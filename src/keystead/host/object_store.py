@@ -1,11 +1,11 @@
-"""The embedded object store, SeaweedFS: its configuration and its command line.
+"""Configures and starts the embedded object store, SeaweedFS.
 
-By default it serves everything to everybody, on a dozen ports. Here it listens on the loopback address alone. Its S3
-port answers only requests that are signed with its access keys. On all others its parts speak to each other, over TLS
-with a certificate that nobody else has.
+By default SeaweedFS serves anyone, on a dozen ports. Here it listens only on the loopback address. Its S3 port accepts
+only requests signed with its access keys. On all other ports its components talk to each other over mutual TLS, with a
+certificate that nothing else has.
 
-It acknowledges writes without syncing them, and has no option that syncs data, index and names. So its folder has the
-file attribute that makes every write synchronous.
+SeaweedFS acknowledges writes without syncing them, and has no option that syncs data, index and names. So its directory
+gets the file attribute that makes every write synchronous.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ from keystead.host.weed_volumes import trim_interrupted_writes
 from keystead.primitives.certificates import self_signed
 
 _MODULES: Final = ("aiohttp", "awscrt")
-"""What the storage service imports; packages of the same names have them."""
+"""The storage service imports these. Their packages have the same names."""
 _HOST: Final = "127.0.0.1"
 _PORTS: Final = (
     "s3.port",
@@ -47,14 +47,14 @@ _PORTS: Final = (
     "volume.port",
     "volume.port.grpc",
 )
-"""Options for the ports that it opens. It cannot do without any of them."""
+"""The options for the ports that SeaweedFS opens. None of them can be turned off."""
 _CHOSEN_PORTS: Final = "ports.json"
 _CERTIFICATE: Final = "certificate.pem"
 _KEY: Final = "key.pem"
 _IDENTITIES: Final = "identities.json"
 _OBJECTS: Final = "objects"
 _LOG: Final = "log"
-"""Folder for its own log files, of which it keeps the newest. Only warnings go to the log of its role."""
+"""For SeaweedFS's own rotated log files. Only warnings go to the service's log."""
 _MASTER: Final = """\
 [master.volume_growth]
 copy_1 = 1  # otherwise each new bucket begins seven volumes
@@ -66,23 +66,23 @@ fs.rm -rf /etc/s3/lifecycle/daily-cursors
 s3.lifecycle.run-shard -shards 0-15 -events 0 -runtime 30m -s3 {s3}
 '''
 """
-"""What it does once an hour, by commands of its own.
+"""Includes the maintenance commands that SeaweedFS runs once an hour.
 
-Otherwise it records every change of an object for ever, and carries out no lifecycle rules but the simplest. With its
-cursors it would look for due objects in these records; without them, it looks at all objects of buckets with rules.
+Without them it would log every object change forever, and run only the simplest lifecycle rules. With its cursors it
+would search that log for due objects; deleting the cursors makes it scan all objects of buckets with rules.
 """
 _LONGEST_NAME: Final = 1024
-"""Bytes between two slashes. By default it refuses some names that S3 allows."""
+"""Limit between two slashes. By default SeaweedFS rejects some names that S3 allows."""
 _MOST_VOLUMES: Final = 1_000_000
-"""Each bucket has volumes of its own, and none can be written once there are no more. By default there are 8."""
+"""Each bucket has its own volumes, and writes fail once the limit is reached. The default is 8."""
 _LARGEST_VOLUME: Final = 1024**3
 _SMALLEST_RESERVE: Final = 256 * 1024**2
 _GRACE: Final = 1.0
-"""Seconds in which it closes its volumes. It would then wait for itself for ten more."""
+"""Enough for SeaweedFS to close its volumes. It would then wait for itself for ten more seconds."""
 
 
 def program() -> Path:
-    """Return the program of the storage extra; raises NotFoundError with the command that installs it."""
+    """Return the ``weed`` program of the storage extra; raises NotFoundError with the command that installs it."""
     found = Path(sysconfig.get_path("scripts")) / "weed"
     require_packages(is_complete=found.is_file())
     return found
@@ -108,43 +108,44 @@ def require_packages(*, is_complete: bool = True) -> None:
 
 
 def read_signer(file: Path, region: str) -> Signer:
-    """Return what signs requests to an object store, with the credentials in a file; raises OperatorError."""
+    """Return a request signer for the object store credentials in a file; raises OperatorError."""
     try:
         access_key_id, secret = file.read_text(encoding="ascii").split()
     except OSError as error:
         raise OperatorError(f"cannot read {file}: {error.strerror}", "check the path and its permissions") from None
     except ValueError:
         raise OperatorError(
-            f"{file} does not have the credentials of the object store",
-            "write access key id and secret access key, on a line each",
+            f"{file} does not contain credentials for the object store",
+            "put the access key ID on the first line and the secret access key on the second",
         ) from None
     return Signer(access_key_id, secret, region)
 
 
 def room(folder: Path) -> int:
-    """Return how many bytes of objects the disk of a folder still takes."""
+    """Return how many more bytes of objects fit on the disk of a directory."""
     disk = shutil.disk_usage(folder)
     return disk.free - _reserve(disk.total)
 
 
 def _reserve(disk: int) -> int:
-    """Return the bytes that stay free on a disk of this size.
+    """Return the bytes that must stay free on a disk of this size.
 
-    To give back the space of deleted objects, the program copies their volume, and wants room for all of it. It stops
-    storing at 1 % by itself, but looks only once a minute. The audit trails on the same disk need room too.
+    To reclaim the space of deleted objects, SeaweedFS copies their volume, and needs space for all of it. It stops
+    storing at 1 % free space by itself, but checks only once a minute. The audit trails on the same disk also need
+    space.
     """
     return max(disk // 100, _SMALLEST_RESERVE)
 
 
 def _volume_size() -> int:
-    """Return the megabytes at which the next volume begins. One grows beyond that until the program notices it."""
+    """Return the size at which SeaweedFS starts a new volume. A volume can exceed it until SeaweedFS notices."""
     return min(_reserve(shutil.disk_usage(OBJECT_STORE).total) // 4, _LARGEST_VOLUME) // 1024**2
 
 
 def free_ports(data: Path) -> tuple[int, ...]:
-    """Return the ports of the last start on a data directory if they are free, and others if not.
+    """Return the ports of the previous start in this data directory if they are free, or else other free ports.
 
-    The program names files after its ports. With the same ones, it removes what it left when it was killed.
+    SeaweedFS names files after its ports. With the same ports, it removes the files that it left when it was killed.
     """
     former = HostDisk(data / OBJECT_STORE).read(_CHOSEN_PORTS)
     with ExitStack() as held:
@@ -160,7 +161,7 @@ def free_ports(data: Path) -> tuple[int, ...]:
 
 
 def prepare(build: WeedBuild, ports: Sequence[int], now: int, randomness: Randomness) -> Role:
-    """Write the configuration of the object store in this data directory, and return its role.
+    """Write the object store's configuration into this data directory, and return its process specification.
 
     The first start creates the access keys. ``now`` is in milliseconds since the epoch. Raises OperatorError if the
     stored files cannot be changed.
@@ -181,7 +182,7 @@ def prepare(build: WeedBuild, ports: Sequence[int], now: int, randomness: Random
     except OSError as error:
         raise OperatorError(
             f"cannot prepare the objects in {(OBJECT_STORE / _OBJECTS).absolute()}: {error.strerror}",
-            "check that this user owns the folder and all files in it",
+            "check that this user owns the directory and all files in it",
         ) from None
     return Role(
         name=OBJECT_STORE.name,
@@ -190,7 +191,7 @@ def prepare(build: WeedBuild, ports: Sequence[int], now: int, randomness: Random
             *(word for word in _arguments(ports) if word.split("=")[0] not in build.unknown_options),
         ),
         log=(LOGS / f"{OBJECT_STORE.name}.log").absolute(),
-        # Variables of the user could change its configuration, or make it report errors to somebody.
+        # The user's environment variables could change its configuration, or make it send error reports.
         environment={"HOME": str(OBJECT_STORE.absolute())},
         grace=_GRACE,
         remains=tuple([_socket(option, port) for option, port in zip(_PORTS, ports, strict=True) if "grpc" in option]),
@@ -198,7 +199,7 @@ def prepare(build: WeedBuild, ports: Sequence[int], now: int, randomness: Random
 
 
 def check_durability() -> str:
-    """Return a warning if the file system of this data directory does not sync the stored files; else an empty text."""
+    """Return a warning if this data directory's file system does not sync the stored files, or an empty string."""
     folder = (OBJECT_STORE / _OBJECTS).absolute()
     if is_synchronous(folder):
         return ""
@@ -209,10 +210,10 @@ def check_durability() -> str:
 
 
 async def until_usable(ports: Sequence[int]) -> None:
-    """Return when objects can be read and written.
+    """Wait until objects can be read and written.
 
-    Its S3 port answers before. The part that has the volumes may not reach the one that knows where they are at once,
-    and tries again only after five seconds.
+    The S3 port responds earlier than that. The volume server may fail to reach the master at first, and retries only
+    after five seconds.
     """
     own = OBJECT_STORE / _CERTIFICATE
     context = ssl.create_default_context(cafile=own)
@@ -226,7 +227,7 @@ async def until_usable(ports: Sequence[int]) -> None:
 
 
 def _socket(option: str, port: int) -> Path:
-    """Return the socket beside a port for gRPC, whose place cannot be chosen."""
+    """Return the Unix socket that SeaweedFS opens beside a gRPC port. Its location cannot be configured."""
     return Path(f"/tmp/seaweedfs-{option.partition('.')[0]}-grpc-{port}.sock")  # noqa: S108
 
 
@@ -251,7 +252,7 @@ def _identities(disk: HostDisk, randomness: Randomness) -> bytes:
 
 
 def _settings(ports: Sequence[int]) -> dict[str, str]:
-    """Return its configuration files. Without a file, it would read that of another installation on this host."""
+    """Return SeaweedFS's configuration files. For a missing file, it would read that of another installation."""
     certificate, key, names = (_quoted(OBJECT_STORE / name) for name in (_CERTIFICATE, _KEY, f"{_OBJECTS}/names"))
     filer = f"[filer.options]\nmax_file_name_length = {_LONGEST_NAME}\n[leveldb2]\nenabled = true\ndir = {names}\n"
     own = f"ca = {certificate}\ncert = {certificate}\nkey = {key}\n"

@@ -1,7 +1,8 @@
-"""Makes every write below a folder wait for the disk, for a program that does not sync its files.
+"""Makes every write below a directory wait for the disk, for a program that does not sync its files.
 
 Linux has a file attribute for this (``chattr +S``), which the owner of a file may set. On ext4 and XFS, new files and
-folders inherit it. A power cut then leaves the same state as killing the program: all its completed writes, in order.
+directories inherit it. A power cut then leaves the same state as killing the program: all its completed writes, in
+order.
 """
 
 import errno
@@ -23,7 +24,7 @@ _UNSUPPORTED_ERRORS: Final = (errno.ENOTTY, errno.EOPNOTSUPP, errno.EINVAL)
 
 
 def make_synchronous(folder: Path) -> None:
-    """Set the attribute on a folder and on everything in it, as far as the file system supports it; raises OSError.
+    """Set the attribute on a directory and everything in it, if the file system supports it; raises OSError.
 
     Files lack it if an older version wrote them, or if they were copied here.
     """
@@ -32,14 +33,14 @@ def make_synchronous(folder: Path) -> None:
             with _open_descriptor(path) as descriptor:
                 _set_attribute(descriptor)
     with _open_descriptor(folder.parent) as descriptor:
-        os.fsync(descriptor)  # the folder itself may be new
+        os.fsync(descriptor)  # the directory itself may be new
 
 
 def is_synchronous(folder: Path) -> bool:
-    """Whether writes to a new file in the folder wait for the disk; raises OSError."""
+    """Whether writes to a new file in the directory wait for the disk; raises OSError."""
     if os.statvfs(folder).f_flag & os.ST_SYNCHRONOUS:
         return True
-    # Some file systems accept the attribute on a folder without passing it on, so only a new file can tell.
+    # Some file systems accept the attribute on a directory without passing it on, so only a new file can tell.
     with TemporaryFile(dir=folder) as probe:
         return bool(_read_flags(probe.fileno()) & _FS_SYNC_FL)
 

@@ -1,4 +1,4 @@
-"""Checks ``weed``, the program of SeaweedFS, before it runs on stored objects. Operators may supply their own build."""
+"""Checks ``weed``, the SeaweedFS executable, before it runs on stored objects. Operators may supply their own build."""
 
 import re
 import subprocess
@@ -11,7 +11,7 @@ from keystead.errors import ForbiddenError, NotFoundError, UsageError
 
 TESTED_VERSION: Final = (4, 48)
 OLDEST_VERSION: Final = (4, 18)
-"""Older ones lack options that restrict who can reach the object store."""
+"""Older versions lack the options that restrict who can reach the object store."""
 _VERSION_LINE: Final = re.compile(r"^version (30GB|8000GB) (\d{1,4})\.(\d{1,4})\b", re.MULTILINE)
 _OPTION_LINE: Final = re.compile(r"^\s+(-[\w.]+)", re.MULTILINE)
 _RECENT_OPTIONS: Final = ("-s3.port.lance", "-s3.autoCreateBucket")
@@ -22,7 +22,7 @@ _RUN_TIMEOUT_SECONDS: Final = 60.0
 
 
 class WeedBuild(msgspec.Struct, frozen=True):
-    """A program of SeaweedFS, and what distinguishes it from other builds."""
+    """A SeaweedFS executable, and the properties that differ between builds."""
 
     path: str
     version: tuple[int, int] = TESTED_VERSION
@@ -32,7 +32,7 @@ class WeedBuild(msgspec.Struct, frozen=True):
 
     @property
     def warning(self) -> str:
-        """What the operator should know about an old version; empty for others."""
+        """A warning for the operator if the version is older than the tested one; otherwise empty."""
         if self.version >= TESTED_VERSION:
             return ""
         return (
@@ -48,7 +48,7 @@ class _VolumeInfo(msgspec.Struct, rename="camel"):
 
 
 def inspect_build(path: Path) -> WeedBuild:
-    """Ask a program what it is; raises OperatorError unless it is a usable SeaweedFS."""
+    """Query a program for its version and options; raises OperatorError unless it is a usable SeaweedFS."""
     found = _VERSION_LINE.search(_run(path, "version"))
     if found is None:
         raise UsageError(f"{path} does not report a version of SeaweedFS", "give --weed the path of the program weed")
@@ -64,7 +64,7 @@ def inspect_build(path: Path) -> WeedBuild:
 
 
 def check_volumes(build: WeedBuild, folder: Path) -> None:
-    """Raise ForbiddenError if the volumes in a folder were written by a build with another index format."""
+    """Raise ForbiddenError if the volumes in a directory were written by a build with another index format."""
     for file in folder.glob("*.vif"):
         try:
             offset_bytes = msgspec.json.decode(file.read_bytes(), type=_VolumeInfo).bytes_offset

@@ -1,8 +1,8 @@
-"""Removes an interrupted write from the end of a SeaweedFS volume, before the program starts.
+"""Removes an interrupted write from the end of a SeaweedFS volume, before SeaweedFS starts.
 
 SeaweedFS appends a record (a "needle") to ``NAME.dat``, then its position to ``NAME.idx``. After a crash between the
-two, it makes the volume read-only for good: the objects stay readable, but their space is never given back. Such a
-record was not acknowledged and nothing can reach it, so it is safe to remove. Any other damage is left as it is.
+two, it makes the volume permanently read-only: the objects stay readable, but their space is never reclaimed. Such a
+record was never acknowledged and is unreachable, so it is safe to remove. Any other damage is left as it is.
 """
 
 import os
@@ -13,7 +13,7 @@ from typing import IO, Final
 _FORMAT_VERSION: Final = b"\x03"
 """The first byte of the volumes whose layout is known here."""
 _HEADER: Final = struct.Struct(">4xQi")
-"""Of a record: a cookie, the id, and the size of the content."""
+"""A cookie, the record's ID, and the size of its content."""
 _TRAILER_BYTES: Final = 12
 """Checksum and timestamp."""
 _ALIGNMENT_BYTES: Final = 8
@@ -23,7 +23,7 @@ _COMPACTION_SUFFIXES: Final = (".cpc", ".cpd", ".cpx")
 
 
 def trim_interrupted_writes(folder: Path, offset_bytes: int) -> None:
-    """Trim all volumes in a folder that no program is using; raises OSError."""
+    """Trim all volumes in a directory, which no program may be using; raises OSError."""
     for volume in folder.glob("*.dat"):
         index = volume.with_suffix(".idx")
         if index.exists() and not any(volume.with_suffix(suffix).exists() for suffix in _COMPACTION_SUFFIXES):

@@ -1,7 +1,7 @@
-"""The behaviours of an object store that the storage service depends on, each as a short experiment.
+"""The behaviors of an object store that the storage service depends on, each as a short experiment.
 
 A check raises CheckFailed if the store acknowledges a request and does the wrong thing, and ServiceError if the store
-refuses it. ``CHECKS`` at the end lists them all.
+rejects the request. ``CHECKS`` at the end lists them all.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ _DESCRIPTION: Final = {
 
 
 class Feature(Enum):
-    """What clients can use if all its checks pass. Each gets its own bucket."""
+    """A feature that clients can use if all its checks pass. Each is checked in its own bucket."""
 
     OBJECTS = "objects"
     """The storage service cannot work without this one."""
@@ -54,13 +54,13 @@ class Feature(Enum):
 
 
 class Check(msgspec.Struct, frozen=True):
-    """One behaviour, and how to try it."""
+    """One behavior, and the function that tests it."""
 
     feature: Feature
     behaviour: str
     run: Callable[[ScratchBucket], Awaitable[None]]
     handled_for: StoreProduct | None = None
-    """A store that is known to fail, for which the storage service works around the fault or refuses the request."""
+    """A store that is known to fail, for which the storage service works around the fault or rejects the request."""
 
 
 def _expect_headers(response: StoreResponse, expected: Mapping[str, str]) -> None:

@@ -26,9 +26,9 @@ class Outcome(StrEnum):
 
     SAFE = "safe"
     LIMITED = "limited"
-    """The store has a known fault, which the storage service works around or refuses with an error."""
+    """The store has a known fault, which the storage service works around or rejects with an error."""
     UNSUPPORTED = "unsupported"
-    """The store refuses the request, so clients get an error."""
+    """The store rejects the request, so clients get an error."""
     UNSAFE = "unsafe"
     """The store acknowledged a request and did the wrong thing, or failed while it was checked."""
 
@@ -43,7 +43,7 @@ class CheckResult(msgspec.Struct, frozen=True):
 
 
 class StoreReport(msgspec.Struct, frozen=True):
-    """What ``--json`` prints."""
+    """The report that ``--json`` prints."""
 
     product: str
     usable: bool
@@ -74,7 +74,7 @@ def _check_url(url: str) -> None:
     except ValueError:
         is_valid = False
     if not is_valid:  # not quoted, because it may contain a password
-        raise UsageError("--object-store is not the URL of an object store", "write one such as https://s3.example")
+        raise UsageError("--object-store is not the URL of an object store", "use a URL such as https://s3.example")
 
 
 async def run_checks(store: ObjectStore) -> StoreReport:

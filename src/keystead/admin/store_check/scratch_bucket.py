@@ -18,7 +18,7 @@ VERSION_ID: Final = "x-amz-version-id"
 
 
 class CheckFailed(Exception):
-    """The object store behaved differently from Amazon S3; the message says what."""
+    """The object store behaved differently from Amazon S3; the message says how."""
 
 
 class StoreResponse(msgspec.Struct, frozen=True):
@@ -51,7 +51,7 @@ async def _stream(content: bytes) -> AsyncIterator[bytes]:
 
 
 class ScratchBucket:
-    """A bucket that exists only for checks. Keys are given as the object store has them."""
+    """A bucket that exists only for checks. Keys are passed to the object store without further encoding."""
 
     def __init__(self, store: ObjectStore, name: str) -> None:
         self.store = store

@@ -1,6 +1,7 @@
-"""The storage service: what requests to S3 mean, who may make them, and how stored objects are encrypted.
+"""The decisions of the storage service: what an S3 request means, who may make it, and how objects are encrypted.
 
-``requests`` parses a request, ``operations`` has one row for each kind, ``access`` and ``key_requests`` decide what it
-may do and which keys it needs, ``layout`` is the format of stored objects. Storage and authentication services use the
-same functions, so that neither has to believe the other's reading of a customer's request.
+``requests`` parses a request, ``operations`` has one row per operation, ``access`` and ``key_requests`` derive the
+permissions and KMS requests that it needs, and ``layout`` is the format of stored objects. The storage and
+authentication services call the same functions, so that neither has to trust the other's interpretation of a customer's
+request.
 """

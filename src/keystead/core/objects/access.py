@@ -1,4 +1,4 @@
-"""Who may make a request to the storage service: the permissions that it needs, each with its condition keys."""
+"""Derives the IAM permissions that an S3 request needs, each with its resource and condition keys."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -25,28 +25,28 @@ _ALSO: Final = {
     "x-amz-object-lock-legal-hold": "s3:PutObjectLegalHold",
     BYPASS: "s3:BypassGovernanceRetention",
 }
-"""Permissions that headers need in addition."""
+"""The additional permission that each of these headers needs."""
 _OLDEST_TLS: Final = "1.2"
-"""The storage service accepts no older version, and does not say which one a client has."""
+"""The storage service accepts no older version, and does not report which version a client uses."""
 _WILDCARD: Final = re.compile(r"[*?$]")
 _OF_UPLOADS: Final = ("CompleteMultipartUpload", "UploadPart", "UploadPartCopy")
-"""Operations on an object whose description came with an earlier request."""
+"""Operations that continue an upload, whose encryption and ACL headers came with CreateMultipartUpload."""
 
 
 class ObjectAccess(msgspec.Struct, frozen=True, gc=False):
-    """A permission that a request needs."""
+    """One permission that a request needs: an action on a bucket or object."""
 
     action: str
     name: ObjectName
     """The object, its version or the bucket; empty for the list of buckets."""
     in_source: bool = False
-    """Whether it is what the request copies."""
+    """Whether the resource is the source of a copy."""
     needs_allow: bool = True
     """False if it is enough that no policy denies it explicitly."""
 
     @property
     def resource(self) -> str:
-        """The ARN in policies."""
+        """The ARN that policies match against."""
         if not self.name.bucket:
             return ALL_BUCKETS
         return self.name.arn if self.name.key else f"arn:aws:s3:::{self.name.bucket}"
@@ -57,8 +57,8 @@ def accesses(
 ) -> tuple[ObjectAccess, ...]:
     """Return the permissions that a request needs.
 
-    ``deleted`` has objects and versions that DeleteObjects names. ``copies_tags`` says that a copy gets the tags of its
-    source, which has some.
+    ``deleted`` lists the keys and version IDs of a DeleteObjects request. ``copies_tags`` is true if the source of a
+    copy has tags and the copy inherits them.
     """
     operation, target, source = request.operation, request.target, request.source
     names = [target]
@@ -86,7 +86,7 @@ def accesses(
 
 
 def of_request(request: ObjectRequest, claims: SignatureClaims, now: int, *, secure: bool) -> dict[str, Values]:
-    """Return the condition keys that all accesses of a request share."""
+    """Return the condition keys that are the same for all permissions of a request."""
     return {
         **({"s3:tlsversion": _OLDEST_TLS} if secure else {}),
         "s3:authtype": "REST-QUERY-STRING" if claims.is_url else "REST-HEADER",
@@ -97,9 +97,9 @@ def of_request(request: ObjectRequest, claims: SignatureClaims, now: int, *, sec
 
 
 def of_access(request: ObjectRequest, access: ObjectAccess, bucket: Bucket | None) -> dict[str, Values]:
-    """Return the condition keys of one access, whose bucket this is.
+    """Return the condition keys for one permission on this bucket.
 
-    What a request says of the object that it makes does not concern the one that it reads.
+    A request's headers describe the object that it creates, so they do not apply to the source of a copy.
     """
     values: dict[str, Values] = {}
     if not access.in_source:
@@ -114,11 +114,11 @@ def of_access(request: ObjectRequest, access: ObjectAccess, bucket: Bucket | Non
 def inherited(
     request: ObjectRequest, access: ObjectAccess, stored: Sequence[StoredDataKey]
 ) -> Iterator[dict[str, Values]]:
-    """Yield the condition keys that a request may have from the upload that it belongs to.
+    """Yield the sets of condition keys that a request may inherit from its multipart upload.
 
-    Parts cannot say how they are encrypted, nor who may read them. What the upload was begun with was judged then, and
-    is not known here: perhaps no header, ``AES256``, or the key that its data key is encrypted with. The request is
-    allowed if it is with one of these.
+    Requests for parts carry no encryption or ACL headers. The headers of CreateMultipartUpload were authorized then,
+    and are unknown here: they were absent, ``AES256``, or named the KMS key of the data key. The request is allowed if
+    it is allowed with any of these sets.
     """
     if request.operation.name not in _OF_UPLOADS or access.in_source:
         return
@@ -136,7 +136,7 @@ def _present(names: Mapping[str, str], found: Mapping[str, str]) -> dict[str, Va
 
 
 def concerns_bucket(policy: CompiledPolicy, bucket: str) -> bool:
-    """Whether each resource in the policy is the bucket or its objects, or may cover them by a wildcard."""
+    """Whether every resource in the policy is this bucket, its objects, or a wildcard that may cover them."""
     own = f"arn:aws:s3:::{bucket}"
 
     def may_cover(text: str) -> bool:

@@ -1,7 +1,7 @@
-"""What has changed of a stored object since it was stored: its data key, its tags and its description.
+"""The amendment: a record of changes to a stored object's encrypted data key, tags and metadata.
 
-An amendment is an object of its own, because object stores may lose content that is replaced while tags or metadata
-change. It belongs to one stored object and not to a name. So it cannot apply to what takes that object's place
+An amendment is a separate object, because object stores may lose content that is replaced while its tags or metadata
+change. It belongs to one stored object rather than to a key, so it can never apply to an object that replaces that one
 (``spec/storage-service.md``, section 6).
 """
 
@@ -18,29 +18,30 @@ from keystead.core.objects.requests import SYSTEM_BUCKET, ObjectName
 from keystead.primitives.digest import sha256
 
 LEVEL: Final = 3
-"""The format level from which on there are amendments."""
+"""The first format level that has amendments."""
 AMENDMENTS_PREFIX: Final = "amendments/"
 """In the system bucket."""
 MOST_DATA_KEYS: Final = 32
-"""Former materials of a key whose data keys are kept for restored backups."""
+"""Limit on an object's encrypted data keys. Those under earlier key material are kept for restored backups."""
 
 
 class Amendment(msgspec.Struct, frozen=True, array_like=True, gc=False, kw_only=True):
-    """The present state of a stored object, as far as it can change without the content."""
+    """The current values of everything about a stored object that can change without its content."""
 
     version: Literal[1] = 1
     data_keys: tuple[StoredDataKey, ...] = ()
-    """Newest first, all of one KMS key; empty if the object still has the one that it was stored with."""
+    """Newest first, all under one KMS key. Empty if the object still has its original encrypted data key."""
     tags: Mapping[str, str]
     description: Mapping[str, str] | None = None
-    """Headers in place of those that the object was stored with; None for the very same."""
+    """Content headers and user metadata that replace the original ones; None if they are unchanged."""
     seal: bytes = b""
-    """Of these headers; empty if the object was stored without one."""
+    """Authenticates ``description``. Empty if the object was stored without a seal."""
 
     def rewrapped(self, new: StoredDataKey) -> "Amendment":
-        """Return the amendment with a new data key.
+        """Return this amendment with a newly encrypted data key.
 
-        The former ones of the same KMS key are kept, one for each material: a restored backup may lack the newest.
+        Earlier ones under the same KMS key are kept, one per key material, because a restored backup may lack the
+        newest material.
         """
         former = [one for one in self.data_keys if one.key_arn == new.key_arn and one.material != new.material]
         return replace(self, data_keys=(new, *former[: MOST_DATA_KEYS - 1]))
@@ -53,16 +54,16 @@ decode_amendment: Final = _codec.decode
 
 
 def mark_of(bucket: str) -> str:
-    """Return the name of the object that says whether the bucket has amendments."""
+    """Return the path of the marker object that shows that a bucket has amendments."""
     return f"{SYSTEM_BUCKET}/amended/{bucket}"
 
 
 def amendments_of(name: ObjectName) -> str:
-    """Return how the names of all amendments under an object's name begin; without a key, of those in its bucket."""
+    """Return the path prefix of all amendments for an object key, or for the whole bucket if the key is empty."""
     digest = f"{sha256(stored_name(name.key).encode()).hex()}-" if name.key else ""
     return f"{SYSTEM_BUCKET}/{AMENDMENTS_PREFIX}{name.bucket}/{digest}"
 
 
 def amendment_name(name: ObjectName, original: str) -> str:
-    """Return the name of the amendment of the stored object with this metadata, which no other one has."""
+    """Return the path of the amendment for the stored object with this unique envelope metadata."""
     return amendments_of(name) + sha256(original.encode()).hex()

@@ -1,4 +1,4 @@
-"""What GetObjectAttributes tells of an object."""
+"""Builds the response of GetObjectAttributes."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -18,7 +18,7 @@ _NUMBER: Final = re.compile(r"[0-9]{1,9}")
 
 
 def wanted_attributes(headers: Mapping[str, str]) -> frozenset[str]:
-    """Return the names that a client lists; raises ServiceError InvalidArgument."""
+    """Return the attribute names that a request lists; raises ServiceError InvalidArgument."""
     names = frozenset([name.strip() for name in headers.get(WANTED, "").split(",")])
     if not names <= _KNOWN:
         raise ServiceError("InvalidArgument", "Invalid attribute name specified.")
@@ -28,9 +28,9 @@ def wanted_attributes(headers: Mapping[str, str]) -> frozenset[str]:
 def attributes(
     headers: Mapping[str, str], etag: str, storage_class: str, size: int, parts: Sequence[Part] = ()
 ) -> bytes:
-    """Return the document with what the headers of a request ask for; raises ServiceError InvalidArgument.
+    """Return the XML response with the requested attributes; raises ServiceError InvalidArgument.
 
-    ``parts`` are those of an object that was uploaded in parts. There are no checksums to tell.
+    ``parts`` is empty unless the object came from a multipart upload. Checksums are never returned.
     """
     told: dict[str, Any] = {"ETag": etag.strip('"')}
     if parts:
@@ -56,5 +56,5 @@ def _page(parts: Sequence[Part], marker: int, most: int) -> list[tuple[str, Any]
 def _number(headers: Mapping[str, str], name: str, default: int) -> int:
     text = headers.get(name, str(default))
     if _NUMBER.fullmatch(text) is None:
-        raise ServiceError("InvalidArgument", f"{name} is no number.")
+        raise ServiceError("InvalidArgument", f"{name} must be a non-negative integer.")
     return int(text)

@@ -1,7 +1,8 @@
-"""What the authentication service knows of a bucket: who owns it, who may use it, and its default key.
+"""The bucket record: a bucket's owner, policy and default KMS key.
 
-It seals the record, and the storage service keeps it in the object store. So neither the store nor the storage service
-can change whose bucket it is, its policy or its key. They can hide a change by showing an older record.
+The authentication service seals the record, and the storage service stores it in the object store. So neither the
+object store nor the storage service can change a bucket's owner, policy or key. They can only hide a change by
+presenting an older record.
 """
 
 from contextlib import suppress
@@ -21,29 +22,29 @@ from keystead.primitives.labels import Label
 from keystead.primitives.sealing import NONCE, seal, unseal
 
 DEFAULT_KEY: Final = STORAGE_KEY_ALIAS
-"""Alias of the key that the storage service makes when an account first needs one."""
+"""Alias of the key that the storage service creates when an account first needs one."""
 _FIRST: Final = b"\x01"
-"""Format of a record under the key of generation 1, which is the only one of version 0.2."""
+"""Format byte of a record under the sealing key of generation 1, the only key that version 0.2 has."""
 _LATER: Final = b"\x02"
 _ROOM: Final = 32_768
-"""Bytes for the forms under former keys. Each request that concerns a bucket carries its record."""
+"""Limit for the copies under former sealing keys. Every request for a bucket carries its record."""
 _KEY: Final = "KMSMasterKeyID"
 _ALGORITHM: Final = "SSEAlgorithm"
 
 
 class Bucket(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
-    """One bucket."""
+    """The contents of a bucket record."""
 
     name: str
     account: AccountId
-    """Its owner's."""
+    """The account that owns the bucket."""
     region: Region
     created: int
     """Milliseconds since the Unix epoch."""
     policy: str = ""
-    """JSON, with unique ids in place of the ARNs of principals; empty if there is none."""
+    """JSON, with unique IDs in place of principal ARNs; empty if the bucket has no policy."""
     default_key: str = ""
-    """ARN of a key or alias of the owner's account; empty for ``DEFAULT_KEY``."""
+    """ARN of a key or alias in the owner's account; empty for ``DEFAULT_KEY_ALIAS``."""
 
     @property
     def key(self) -> str:
@@ -55,21 +56,21 @@ _codec: Final[StrictCodec[Bucket]] = StrictCodec(Bucket, "the record of a bucket
 
 
 class _Form(NamedTuple):
-    """The record as it was sealed under one generation of the key."""
+    """A bucket record sealed under one generation of the sealing key."""
 
     generation: int
     sealed: bytes
-    """With its nonce before it."""
+    """The nonce, followed by the ciphertext."""
 
 
 _forms: Final[StrictCodec[tuple[_Form, ...]]] = StrictCodec(tuple[_Form, ...], "the forms of a bucket's record")
 
 
 def seal_bucket(bucket: Bucket, keys: SealingKeys, randomness: Randomness, before: bytes = b"") -> bytes:
-    """Return the sealed record, which replaces the one ``before``.
+    """Seal a bucket record that replaces the sealed record ``previous``.
 
-    It keeps the last form under each former key, which the installation does not use any more: with it, a backup from
-    that time can be restored beside the object store of today.
+    The result retains the last copy under each former sealing key. The installation no longer uses those keys, but a
+    backup from their time can then be restored beside today's object store.
     """
     generation, nonce = keys[0].generation, randomness.token(NONCE)
     sealed = seal(keys[0].secret, Label.BUCKET, nonce, _codec.encode(bucket), _bound(generation, bucket.name))
@@ -92,13 +93,13 @@ def open_bucket(sealed: bytes, name: str, keys: SealingKeys) -> Bucket:
         for secret in secrets:
             with suppress(SealError):
                 return _codec.decode(unseal(secret, Label.BUCKET, form[:NONCE], form[NONCE:], _bound(generation, name)))
-        if secrets:  # an older form must not stand in for one that was damaged
-            raise SealError("the record of a bucket does not open")
+        if secrets:  # an older copy must not stand in for one that was damaged
+            raise SealError("the bucket record failed authentication")
     raise SealError("the record of a bucket is sealed under a key that is not in use")
 
 
 def renewed(sealed: bytes, name: str, keys: SealingKeys, randomness: Randomness) -> bytes:
-    """Return a record under the newest key; empty if it is, or if it does not open."""
+    """Reseal a record under the newest key; return empty bytes if it is already current or does not open."""
     try:
         if _read_forms(sealed)[0].generation >= keys[0].generation:
             return b""
@@ -108,7 +109,7 @@ def renewed(sealed: bytes, name: str, keys: SealingKeys, randomness: Randomness)
 
 
 def _read_forms(sealed: bytes) -> tuple[_Form, ...]:
-    """Return the forms of a record, newest first."""
+    """Return the sealed copies in a record, newest first."""
     if sealed[:1] == _FIRST:
         return (_Form(1, sealed[1:]),)
     if sealed[:1] != _LATER:
@@ -116,29 +117,30 @@ def _read_forms(sealed: bytes) -> tuple[_Form, ...]:
     forms = _forms.decode(sealed[1:])
     generations = [form.generation for form in forms]
     if not forms or generations != sorted(set(generations), reverse=True):
-        raise FormatError("the forms of a bucket's record are not in their order")
+        raise FormatError("the sealed copies in a bucket record are out of order")
     return forms
 
 
 def _bound(generation: int, name: str) -> bytes:
-    """Return what is authenticated with a form."""
+    """Return the associated data that binds a sealed copy to its key generation and bucket name."""
     return (_FIRST if generation == 1 else _LATER + generation.to_bytes(4, "big")) + name.encode()
 
 
 def with_encryption(bucket: Bucket, configuration: bytes) -> Bucket:
-    """Return the bucket with the default key of a ServerSideEncryptionConfiguration.
+    """Return the bucket with the default key from a ServerSideEncryptionConfiguration.
 
-    Raises ServiceError: MalformedXML; InvalidArgument for a key of another account, which requests name themselves.
+    Raises ServiceError: MalformedXML, or InvalidArgument for a key of another account. Only individual requests can
+    name such a key.
     """
     root = parse_document(configuration)
     algorithm, key = root.findtext(f".//{{*}}{_ALGORITHM}"), root.findtext(f".//{{*}}{_KEY}")
     if algorithm not in ("aws:kms", "AES256"):
-        raise ServiceError("InvalidArgument", "The storage service encrypts with aws:kms.")
+        raise ServiceError("InvalidArgument", "SSEAlgorithm must be aws:kms or AES256.")
     return replace(bucket, default_key=_in_own_account(bucket, (key or "").strip()))
 
 
 def _in_own_account(bucket: Bucket, named: str) -> str:
-    """Return the ARN of a key or alias."""
+    """Return the ARN of a key or alias, which must be in the bucket's account and region."""
     if not named:
         return ""
     arn = parse_arn(named)
@@ -150,7 +152,7 @@ def _in_own_account(bucket: Bucket, named: str) -> str:
         return key_arn(bucket.region, bucket.account, named)
     raise ServiceError(
         "InvalidArgument",
-        "The default key of a bucket is one of its owner's account and region. Requests may name others themselves.",
+        "A bucket's default key must be in the bucket's account and region. Individual requests may name other keys.",
     )
 
 

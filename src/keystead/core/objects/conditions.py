@@ -1,8 +1,8 @@
-"""The condition keys of requests for objects, and what becomes of policies that name others.
+"""The condition keys of S3 requests, and the handling of policies that name unsupported ones.
 
-A condition on a key that no request has would silently fail to deny. So a new policy of a bucket that has one is
-refused. In policies of principals, which may be about other services, a statement on such a key of Amazon S3 allows
-nothing, and denies whatever else it matches.
+A Deny with a condition key that no request has would silently fail to deny. So a new bucket policy with such a key is
+rejected. Identity policies may also cover other services, so they are accepted; there, an Allow with an unsupported S3
+key allows nothing, and a Deny applies as if that condition were absent.
 """
 
 from collections.abc import Iterable, Mapping
@@ -20,7 +20,7 @@ from keystead.core.policy.variables import variables_of
 
 
 class ValueSource(Enum):
-    """Who states the value of a condition key. Whoever has taken over that process can falsify it."""
+    """The party that supplies a condition key's value. An attacker who controls that party can forge the value."""
 
     CLIENT = "the client, who signs it"
     STORAGE_SERVICE = "the storage service"
@@ -91,7 +91,7 @@ SOURCES: Final[Mapping[str, ValueSource]] = {
     **dict.fromkeys(_AUTHENTICATION_SERVICE, ValueSource.AUTHENTICATION_SERVICE),
     **dict.fromkeys(_NOBODY, ValueSource.NOBODY),
 }
-"""The condition keys that are known here, in lower case, and who states each. Behind a slash comes a name."""
+"""The supported condition keys in lower case, and the source of each. A trailing slash is followed by a name."""
 _OF_OBJECTS: Final = "s3:"
 
 
@@ -102,18 +102,18 @@ def keys_in(document: PolicyDocument) -> tuple[str, ...]:
 
 
 def unknown_keys(document: PolicyDocument, service: str = _OF_OBJECTS) -> tuple[str, ...]:
-    """Return the condition keys of a service that a policy depends on, and that requests for objects never have."""
+    """Return the condition keys with this service prefix that a policy uses and that S3 requests do not support."""
     return tuple(key for key in keys_in(document) if key.startswith(service) and not _is_known(key))
 
 
 def require_known_keys(document: PolicyDocument) -> None:
-    """Raise MalformedPolicyDocumentException for a condition key that requests for objects never have."""
+    """Raise MalformedPolicyDocumentException for a condition key that S3 requests do not support."""
     for key in unknown_keys(document, ""):
         raise malformed(f"The storage service does not support the condition key {key}.")
 
 
 def refusing_unknown(document: PolicyDocument) -> PolicyDocument:
-    """Return the policy of a principal, in which unknown condition keys of Amazon S3 cannot open anything."""
+    """Rewrite an identity policy so that unsupported S3 condition keys cannot grant any access."""
     unknown = unknown_keys(document)
     if not unknown:
         return document
@@ -130,7 +130,7 @@ def refusing_unknown(document: PolicyDocument) -> PolicyDocument:
 
 
 def _widened(statement: Statement, unknown: tuple[str, ...], *, variables: bool) -> Statement:
-    """Return a denial without the limits that nobody can judge."""
+    """Return a Deny statement without the conditions and resource limits that cannot be evaluated."""
     resources = statement.resources
     if resources is not None and _depends(_named(resources.texts, variables=variables), unknown):
         resources = ElementValues(("*",))

@@ -1,4 +1,4 @@
-"""Which answers a browser shows to web pages of another origin, by the CORS rules of a bucket."""
+"""Evaluates a bucket's CORS rules, which decide whether web pages of another origin may read a response."""
 
 from collections.abc import Collection
 from typing import Final
@@ -10,9 +10,9 @@ _DEPENDS_ON: Final = "Origin, Access-Control-Request-Headers, Access-Control-Req
 
 
 def shared(rules: bytes, origin: str, method: str, headers: Collection[str] = ()) -> dict[str, str]:
-    """Return the headers that let a page read the answer to a request; none if no rule allows that.
+    """Return the CORS response headers of the first matching rule, or none if no rule matches.
 
-    ``headers`` are those that the page wants to send, in lower case. Raises ServiceError for malformed rules.
+    ``headers`` are the lower-case names that the page wants to send. Raises ServiceError for malformed rules.
     """
     for rule in parse_document(rules).iterfind("{*}CORSRule"):
         origins, methods, allowed = (_texts(rule, f"Allowed{name}") for name in ("Origin", "Method", "Header"))
@@ -40,7 +40,7 @@ def _texts(rule: Element, name: str) -> list[str]:
 
 
 def _covers(pattern: str, text: str) -> bool:
-    """Whether a text is the pattern, or what one asterisk in it stands for lies between its ends."""
+    """Whether a string matches a pattern that may contain one asterisk as a wildcard."""
     first, asterisk, last = pattern.partition("*")
     if not asterisk:
         return text == pattern

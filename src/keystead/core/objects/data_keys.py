@@ -1,7 +1,7 @@
-"""The encrypted data key of an object, which rests in the object store beside it.
+"""An object's encrypted data key, which is stored with the object in the object store.
 
-It is in the metadata that the object was stored with. When it is encrypted again, for another key or under newer key
-material, the new one is in an amendment. Version 0.2.0 put it into a tag.
+The original is in the object's metadata. After a rewrap under another KMS key or newer key material, the new one is in
+an amendment. Version 0.2.0 put it into a tag.
 """
 
 from base64 import b64decode, b64encode
@@ -20,34 +20,34 @@ from keystead.primitives.labels import Label
 
 METADATA: Final = "x-amz-meta-keystead"
 TAG: Final = "keystead"
-"""Key of the tag. Clients neither see nor set it."""
+"""The tag in which version 0.2.0 stored a rewrapped data key. Clients can neither see nor set it."""
 
 
 class StoredDataKey(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What the object store keeps about an object's encryption. Nothing of it is secret, and nothing is believed."""
+    """An encrypted data key as the object store holds it. None of its fields is secret, and none is trusted."""
 
     version: Literal[1]
     has_parts: bool
     """Whether the object ends with a manifest."""
     region: Annotated[Region, msgspec.Meta(max_length=24)]
-    """Where the KMS key is."""
+    """The region of the KMS key."""
     account: Annotated[AccountId, msgspec.Meta(max_length=12)]
-    """Whose it is."""
+    """The account that owns the KMS key."""
     encrypted: bytes
-    """Ciphertext blob of AWS KMS."""
+    """The KMS ciphertext blob."""
 
     def encode(self) -> str:
-        """Return the text for metadata and tag."""
+        """Return the Base64 encoding used in metadata and tags."""
         return b64encode(_codec.encode(self)).decode()
 
     @property
     def key_arn(self) -> str:
-        """The ARN of the KMS key; raises FormatError if the data key is no ciphertext."""
+        """The ARN of the KMS key; raises FormatError if the ciphertext blob is malformed."""
         return key_arn(self.region, self.account, decode_any(self.encrypted).key_id)
 
     @property
     def material(self) -> int:
-        """The version of the KMS key that it is encrypted with; raises FormatError as above."""
+        """The version of the key material that encrypted the data key; raises FormatError like ``key_arn``."""
         return decode_any(self.encrypted).version
 
 
@@ -55,27 +55,27 @@ _codec: Final[StrictCodec[StoredDataKey]] = StrictCodec(StoredDataKey, "the data
 _Described: TypeAlias = tuple[Literal[2], StoredDataKey, Annotated[bytes, msgspec.Meta(min_length=1)], tuple[str, ...]]
 _described: Final[StrictCodec[_Described]] = StrictCodec(_Described, "the data key of an object")
 _DESCRIBED: Final = b"\x94\x02"
-"""How the encoding of an array of four begins whose first element is 2."""
+"""The first bytes of a MessagePack array of four elements whose first element is 2."""
 
 
 class Original(msgspec.Struct, frozen=True, gc=False):
-    """What an object is stored with beside its content, and keeps."""
+    """The encrypted data key and seal that an object is stored with. They never change in the object store."""
 
     data_key: StoredDataKey
     seal: bytes = b""
-    """Of its description; empty for objects of versions that did not authenticate it."""
+    """Authenticates the content headers and user metadata. Empty for objects from releases that did not seal them."""
     empty: tuple[str, ...] = ()
-    """Headers of its description without a value, which object stores lose."""
+    """The metadata headers that have an empty value, which object stores drop."""
 
     def encode(self) -> str:
-        """Return the text for the metadata."""
+        """Return the value of the envelope header."""
         if not self.seal:
             return self.data_key.encode()
         return b64encode(_described.encode((2, self.data_key, self.seal, self.empty))).decode()
 
     @property
     def label(self) -> Label:
-        """What its content is encrypted for. So nobody can pass it off as one without a seal."""
+        """The label that the content is encrypted under. It stops a sealed object from passing as an unsealed one."""
         return Label.OBJECT_DESCRIBED if self.seal else Label.OBJECT
 
 
@@ -85,7 +85,7 @@ def decode_data_key(text: str | bytes) -> StoredDataKey:
 
 
 def decode_original(text: str | bytes) -> Original:
-    """Return what is in the metadata of an object; raises FormatError."""
+    """Parse the value of the envelope header; raises FormatError."""
     content = _decoded(text)
     if not content.startswith(_DESCRIBED):
         return Original(_codec.decode(content))
@@ -97,7 +97,7 @@ def _decoded(text: str | bytes) -> bytes:
     try:
         return b64decode(text, validate=True)
     except ValueError:
-        raise FormatError("not the data key of an object") from None
+        raise FormatError("the object's encrypted data key is not valid Base64") from None
 
 
 def read_tagging(document: bytes) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""The headers and tags that describe an object, and what clients may say there."""
+"""Validates and encodes an object's description: its content headers and user metadata, and also its tags."""
 
 import re
 from collections.abc import Mapping
@@ -10,7 +10,7 @@ from keystead.core.objects.data_keys import METADATA, TAG
 from keystead.errors import ServiceError
 
 MOST_METADATA: Final = 2_048
-"""Bytes of the metadata that clients give, as in Amazon S3."""
+"""As in Amazon S3."""
 TAGGING: Final = "x-amz-tagging"
 _LOCK: Final = "x-amz-object-lock-"
 _OF_METADATA: Final = "x-amz-meta-"
@@ -24,11 +24,11 @@ _OWN: Final = (
     "x-amz-storage-class",
     _OF_METADATA,
 )
-"""Beginnings of the headers that an object has until somebody changes them."""
+"""Names or prefixes of the headers that stay with an object until a client changes them."""
 _HINTS: Final = ("cache-control", "expires", "x-amz-storage-class")
 _pairs: Final[StrictCodec[list[tuple[str, str]]]] = StrictCodec(list[tuple[str, str]], "a description")
 _NOT_COPIED: Final = (_LOCK, "x-amz-storage-class")
-"""Beginnings of those that a copy has by its own request, never by its source."""
+"""A copy gets these headers only from its own request, never from its source."""
 _ENCODING: Final = "aws-chunked"
 _MOST_TAGS: Final = 10
 _LONGEST_TAG: Final = 128
@@ -37,15 +37,16 @@ _IN_TAGS: Final = re.compile(r"[\w .:/=+@-]*")
 
 
 def description(headers: Mapping[str, str]) -> dict[str, str]:
-    """Return the headers that describe a new object, with its tags and locks.
+    """Return the request headers that describe a new object, including its tags and locks.
 
-    Raises ServiceError: MetadataTooLarge; InvalidArgument or InvalidTag for names that are the storage service's own.
+    Raises ServiceError: MetadataTooLarge, or InvalidArgument or InvalidTag for a name that the storage service
+    reserves.
     """
     found = {
         name: value for name, value in headers.items() if is_kept_by_stores(name) or name.startswith((_LOCK, TAGGING))
     }
     if METADATA in found:
-        raise ServiceError("InvalidArgument", f"The metadata {METADATA} is the storage service's own.")
+        raise ServiceError("InvalidArgument", f"The header {METADATA} is reserved for the storage service.")
     given = [len(name) - len(_OF_METADATA) + len(value) for name, value in found.items() if _OF_METADATA in name]
     if sum(given) > MOST_METADATA:
         raise ServiceError("MetadataTooLarge", "Your metadata headers exceed the maximum allowed metadata size")
@@ -60,22 +61,22 @@ def description(headers: Mapping[str, str]) -> dict[str, str]:
 
 
 def is_kept_by_stores(header: str) -> bool:
-    """Whether object stores return a header with the object. Any other one in a seal makes the object unreadable."""
+    """Whether object stores return this header with the object. Sealing any other makes the object unreadable."""
     return header in _OWN or header.startswith(_OF_METADATA)
 
 
 def own_description(headers: Mapping[str, str]) -> dict[str, str]:
-    """Return the headers of a stored object that stay with it, by lower-case name, as text."""
+    """Return an object's content headers and user metadata, by lower-case name."""
     # By prefix, because amendments of release 0.3.0 may have sealed a header such as Expires-In.
     lowered = {name.lower(): value for name, value in headers.items()}
     return {name: value for name, value in lowered.items() if name.startswith(_OWN) and name != METADATA}
 
 
 def sealed_description(headers: Mapping[str, str]) -> bytes:
-    """Return the part of a description that is authenticated with the object.
+    """Return the canonical encoding of the headers that the seal authenticates.
 
-    Object stores may add headers about caches and storage classes, and write other characters than those of ASCII in
-    their own way. All that must not make an object unreadable.
+    Object stores may add caching and storage class headers, and may re-encode non-ASCII characters. Neither must make
+    an object unreadable.
     """
     kept = [
         (name, " ".join(value.split()) if value.isascii() else "?")
@@ -86,13 +87,13 @@ def sealed_description(headers: Mapping[str, str]) -> bytes:
 
 
 def empty_metadata(headers: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the headers with metadata that has no value."""
+    """Return the names of the user metadata headers whose value is empty."""
     metadata = [(name, value.strip(" \t")) for name, value in sorted(headers.items()) if name.startswith(_OF_METADATA)]
     return tuple([name for name, value in metadata if not value])
 
 
 def copied_description(before: Mapping[str, str], given: Mapping[str, str]) -> dict[str, str]:
-    """Return the description of a copy that keeps the one of its source; ``given`` is what its request says."""
+    """Return the description of a copy that keeps its source's metadata, given the headers of its request."""
     kept = {name: value for name, value in before.items() if not name.startswith(_NOT_COPIED)}
     return kept | {name: value for name, value in given.items() if name.startswith(_NOT_COPIED)}
 
@@ -114,7 +115,7 @@ def format_tagging(tags: Mapping[str, str]) -> str:
 def check_tags(tags: Mapping[str, str], most: int = _MOST_TAGS) -> None:
     """Raise ServiceError for tags that no object or bucket can have: BadRequest for too many, else InvalidTag."""
     if TAG in tags:
-        raise ServiceError("InvalidTag", f"The tag {TAG} is the storage service's own.")
+        raise ServiceError("InvalidTag", f"The tag {TAG} is reserved for the storage service.")
     if len(tags) > most:
         raise ServiceError("BadRequest", f"Object tags cannot be greater than {most}")
     if any(not 0 < len(key) <= _LONGEST_TAG or _IN_TAGS.fullmatch(key) is None for key in tags):

@@ -1,4 +1,4 @@
-"""The rule of Amazon S3 that only callers who may list a bucket learn that an object does not exist."""
+"""Amazon S3's rule that only callers who may list a bucket learn that an object does not exist."""
 
 from typing import Final
 
@@ -6,7 +6,7 @@ from keystead.core.objects.access import ObjectAccess
 from keystead.core.objects.requests import ObjectName, ObjectRequest
 
 MAY_NOT_LIST: Final = "may not list"
-"""The ``content`` of a verdict whose caller gets AccessDenied if the object does not exist."""
+"""The ``content`` of an authorization result whose caller gets AccessDenied if the object does not exist."""
 _WRITING_OPERATIONS: Final = frozenset(
     {
         *("AbortMultipartUpload", "CompleteMultipartUpload", "CreateMultipartUpload"),
@@ -24,6 +24,6 @@ def find_required_object(request: ObjectRequest) -> ObjectName | None:
 
 
 def list_listing_accesses(request: ObjectRequest, name: ObjectName) -> list[ObjectAccess]:
-    """Return the permissions of which the caller needs one to learn that this object of the request is missing."""
+    """Return the permissions, any one of which lets the caller learn that this object is missing."""
     actions = ("s3:ListBucket", "s3:ListBucketVersions") if name.version else ("s3:ListBucket",)
     return [ObjectAccess(action, ObjectName(name.bucket, ""), request.source is not None) for action in actions]

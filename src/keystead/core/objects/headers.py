@@ -1,7 +1,7 @@
-"""The ``x-amz-`` headers of requests for objects. Clients that sign a URL may put them there instead.
+"""Validates the ``x-amz-`` headers of S3 requests. A presigned URL may carry them in its query instead.
 
-A header that is in neither table is refused. It could limit the request, as a second factor does, or ask for something
-else, and the client would take it for granted.
+A header that is in neither table is rejected. It could restrict the request, as an MFA header does, or ask for a
+feature, and the client would assume that it had taken effect.
 """
 
 import re
@@ -42,7 +42,7 @@ _HONOURED: Final[Mapping[str, frozenset[str]]] = {
     "x-amz-tagging": _MAKING,
     "x-amz-tagging-directive": frozenset({"CopyObject"}),
 }
-"""Headers with a meaning of their own, and the operations that do what they say."""
+"""Operation-specific headers, and the operations that honor each."""
 _METADATA: Final = "x-amz-meta-"
 _ANYWHERE: Final = frozenset(
     (
@@ -54,9 +54,9 @@ _ANYWHERE: Final = frozenset(
         "x-amz-security-token",
         "x-amz-source-expected-bucket-owner",
         "x-amz-trailer",
-        # refused unless it gives nobody else a permission
+        # rejected unless it grants nothing to anyone else
         ACL,
-        # about the client, or about what only Amazon S3 has: fees, storage classes, keys of buckets, policies on ACLs
+        # about the client, or about features of Amazon S3 alone: fees, storage classes, bucket keys, ACL policies
         "x-amz-api-version",
         "x-amz-confirm-remove-self-bucket-access",
         "x-amz-optional-object-attributes",
@@ -72,36 +72,36 @@ _ANYWHERE: Final = frozenset(
         "x-amz-sdk-checksum-algorithm",
     )
 )
-"""Headers that every operation heeds, and those that clients add and that limit nothing here."""
+"""Headers that every operation honors, and headers that clients add but that restrict nothing here."""
 _CHECKSUM: Final = "x-amz-checksum-"
 _ENCRYPTIONS: Final = ("aws:kms", "AES256")
 OWN_ACLS: Final = ("private", "bucket-owner-full-control", "bucket-owner-read")
-"""Canned access control lists that give nobody else a permission."""
+"""Canned ACLs that grant nothing to anyone but the owner."""
 _STORAGE_CLASSES: Final = frozenset(
     ("STANDARD", "REDUCED_REDUNDANCY", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR")
 )
-"""Those whose objects can be read at once."""
+"""The storage classes whose objects can be read immediately."""
 ARCHIVES: Final = ("GLACIER", "DEEP_ARCHIVE")
-"""Those whose objects have to be restored first, which the storage service does not offer."""
+"""Objects in these classes must be restored before they are read, which the storage service does not support."""
 _NAME: Final = re.compile(r"[a-z0-9!#$%&'*+.^_`|~-]+")
 _VALUE: Final = re.compile(r"[^\x00-\x08\x0a-\x1f\x7f]*")
 _WITHOUT_CONTENT: Final = ("x-amz-checksum-crc32", "AAAAAA==")
-"""The checksum of no bytes. The SDK for JavaScript signs it into the URL of every upload."""
+"""The AWS SDK for JavaScript signs this into every presigned upload URL, whatever the content."""
 
 
 def check_headers(operation: str, headers: Mapping[str, str]) -> None:
-    """Raise ServiceError for a header that the operation would ignore, or that asks for what it does not do."""
+    """Raise ServiceError for a header that the operation would ignore, or that requests an unsupported feature."""
     for name in headers:
         if not name.startswith(PREFIX) or name in _ANYWHERE or name.startswith(_CHECKSUM):
             continue
         honouring = _MAKING if name.startswith(_METADATA) else _HONOURED.get(name)
         if honouring is None:
-            raise ServiceError("NotImplemented", f"The storage service does not offer what the header {name} asks for.")
+            raise ServiceError("NotImplemented", f"The storage service does not support the header {name}.")
         if operation not in honouring:
             raise ServiceError("InvalidArgument", f"{name} header is not supported for this operation.")
     _check_storage_class(headers.get(STORAGE_CLASS, "STANDARD"))
     if headers.get(ENCRYPTION, _ENCRYPTIONS[0]) not in _ENCRYPTIONS:
-        raise ServiceError("NotImplemented", "The storage service encrypts with aws:kms.")
+        raise ServiceError("NotImplemented", "Server-side encryption must be aws:kms or AES256.")
     if headers.get(ACL, OWN_ACLS[0]) not in OWN_ACLS:
         raise ServiceError("AccessControlListNotSupported", "The bucket does not allow ACLs")
     if headers.get(ENCRYPTION) == _ENCRYPTIONS[1] and KEY in headers:
@@ -110,21 +110,21 @@ def check_headers(operation: str, headers: Mapping[str, str]) -> None:
 
 def _check_storage_class(name: str) -> None:
     if name in ARCHIVES:
-        raise ServiceError("NotImplemented", "The storage service offers no storage classes for archives.")
+        raise ServiceError("NotImplemented", "The storage service does not support archive storage classes.")
     if name not in _STORAGE_CLASSES:
         raise ServiceError("InvalidStorageClass", "The storage class you specified is not valid")
 
 
 def with_those_in_url(headers: Mapping[str, str], in_url: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """Return the headers of a request, with those that its URL has.
+    """Return a request's headers together with those in its query string.
 
-    Raises ServiceError InvalidArgument if two contradict one another, or for one that no request could have.
+    Raises ServiceError InvalidArgument if two values conflict, or if a name or value is not valid in a header.
     """
     complete = dict(headers)
     for written, text in in_url:
         name, value = written.lower(), text.encode().decode("latin-1")  # as headers are received
         if _NAME.fullmatch(name) is None or _VALUE.fullmatch(value) is None:
-            raise ServiceError("InvalidArgument", "The URL has a header with characters that headers cannot have.")
+            raise ServiceError("InvalidArgument", "A header in the query string contains invalid characters.")
         if (name, value) != _WITHOUT_CONTENT and complete.setdefault(name, value) != value:
             raise ServiceError("InvalidArgument", f"The request has the header {name} with two values.")
     return complete

@@ -1,7 +1,7 @@
-"""The requests to AWS KMS that follow from a request to the storage service.
+"""Derives the KMS requests that an S3 request needs.
 
-The authentication service composes and proves them. So the storage service cannot use a key for anything but what the
-customer's signed request asks for.
+The authentication service builds these requests and issues their proofs. So the storage service can use a key only for
+what the customer's signed request asks for.
 """
 
 from collections.abc import Sequence
@@ -21,9 +21,9 @@ from keystead.identifiers import Region, root_arn
 
 DIRECTIVE: Final = "x-amz-metadata-directive"
 CONTEXT: Final = "aws:s3:arn"
-"""Name of the encryption context's entry with the object's ARN, as in Amazon S3."""
+"""The encryption context entry that holds the object's ARN, as in Amazon S3."""
 FIRST_MATERIAL: Final = "first"
-"""Name of the default key's first material, so that a repeated request makes no second one."""
+"""A fixed ID for the default key's first material, so that a repeated request does not create a second one."""
 
 
 class KeyRequest(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -41,10 +41,11 @@ def via(region: Region) -> str:
 def key_requests(
     request: ObjectRequest, bucket: Bucket | None, stored: Sequence[StoredDataKey]
 ) -> tuple[KeyRequest, ...]:
-    """Return what the request needs, in order.
+    """Return the KMS requests that an S3 request needs, in order.
 
-    ``stored`` has the data keys that it uses: first that of the object to copy from, then that of the object itself.
-    Without them nothing follows, because there is no such object. Raises ServiceError InvalidRequest if one is missing.
+    ``stored`` has the encrypted data keys that it uses: first that of the copy source, then that of the target. If it
+    is empty, the object does not exist and only a new data key can be requested. Raises ServiceError InvalidRequest if
+    their number is wrong.
     """
     use, target, source = request.operation.key_use, request.target, request.source
     if use is KeyNeed.PARTS:
@@ -53,7 +54,7 @@ def key_requests(
         return ()
     opened = [one for one in (source, target) if one is not None] if use is KeyNeed.READ else [source or target]
     if len(stored) != (0 if use is KeyNeed.NEW else len(opened)):
-        raise ServiceError("InvalidRequest", "The request does not need this number of data keys.")
+        raise ServiceError("InvalidRequest", "The number of data keys does not match the operation.")
     key = request.key_id or bucket.key
     if use is KeyNeed.NEW:
         return (_request("GenerateDataKey", KeyId=key, KeySpec="AES_256", EncryptionContext=_context(target)),)
@@ -87,9 +88,10 @@ def _asks_for_parts(request: ObjectRequest) -> bool:
 
 
 def default_key_policy(bucket: Bucket) -> str:
-    """Return the policy of the default key of the bucket's owner.
+    """Return the policy of the bucket owner's default key.
 
-    All principals of the account may use it through the storage service; the account's policies say who manages it.
+    All principals of the account may use the key through the storage service. The account's IAM policies decide who
+    manages it.
     """
     through_service = {"kms:ViaService": via(bucket.region), "kms:CallerAccount": bucket.account}
     statements = [
@@ -113,9 +115,10 @@ def default_key_policy(bucket: Bucket) -> str:
 
 
 def default_key_request(bucket: Bucket) -> KeyRequest:
-    """Return the request that makes the default key of the bucket's owner, in whose name it is proven.
+    """Return the request that creates the bucket owner's default key. Its proof is issued in the owner's name.
 
-    Raises ServiceError NotFoundException if the bucket names a key of its own: that one is missing.
+    Raises ServiceError NotFoundException if the bucket names its own default key, because then that key is the missing
+    one.
     """
     if bucket.default_key:
         raise ServiceError("NotFoundException", f"The default key of the bucket does not exist: {bucket.default_key}")

@@ -1,11 +1,11 @@
-"""How stored objects are laid out: sizes, places, and the manifest of parts (``spec/storage-service.md``, section 5).
+"""The layout of stored objects: sizes, offsets and the manifest of parts (``spec/storage-service.md``, section 5).
 
-An object is one encrypted stream, or one for each part of a multipart upload. After these come zeros and a trailer, so
-that the size of the stored object follows from that of its plaintext alone, and can be turned back in a listing.
+An object is one encrypted stream, or one per part of a multipart upload. Zero padding and a trailer follow, so that the
+stored size depends only on the plaintext size, and a listing can convert it back.
 
     stream of part 1 | ... | stream of part n | zeros | sealed manifest | length of the manifest (4 bytes)
 
-An object that was stored at once has no manifest, and zeros to its end.
+A single-part object has no manifest, and ends with the padding.
 """
 
 from bisect import bisect_left, bisect_right
@@ -19,18 +19,18 @@ import msgspec
 from keystead.errors import FormatError
 
 SEGMENT: Final = 65_536
-"""Bytes of a segment of a stream as it is stored. The last one may be shorter."""
+"""Stored size of a segment. The last segment of a stream may be shorter."""
 HEADER: Final = 40
-"""Bytes before the ciphertext of a stream's first segment, which are part of that segment."""
+"""The header precedes the ciphertext of a stream, and counts as part of the first segment."""
 TAG: Final = 16
-"""Bytes that each segment is longer than its plaintext."""
+"""Each segment is this much longer than its plaintext."""
 PLAIN: Final = SEGMENT - TAG
-"""Bytes of plaintext in each full segment but the first."""
+"""Plaintext in each full segment except the first."""
 FIRST_PLAIN: Final = PLAIN - HEADER
 SMALLEST_PART: Final = 5 * 1024 * 1024
-"""Bytes of every part but the last, as in Amazon S3."""
+"""Applies to every part but the last, as in Amazon S3."""
 MOST_PARTS: Final = 9_999
-"""One less than in Amazon S3: the last part of the stored object is ours."""
+"""One less than in Amazon S3, because the trailer can need a part of its own."""
 _PER_PART: Final = 96
 _ALWAYS: Final = 160
 _ENTRY: Final = Struct(">HQ")
@@ -45,7 +45,7 @@ def segments_of(size: int) -> int:
 
 
 def stream_size(size: int) -> int:
-    """Return the size of the stream of this much plaintext."""
+    """Return the encrypted size of a stream with this much plaintext."""
     return HEADER + size + TAG * segments_of(size)
 
 
@@ -63,7 +63,7 @@ def object_size(size: int) -> int:
 
 
 def _overhead(size: int) -> int:
-    """Return what an object is longer than its plaintext: at least what streams and manifest of all its parts need."""
+    """Return how much larger a stored object is than its plaintext. It covers the streams and manifest of all parts."""
     parts = min(size // SMALLEST_PART + 1, MOST_PARTS)
     return TAG * -(-size // PLAIN) + _PER_PART * parts + _ALWAYS
 
@@ -71,7 +71,7 @@ def _overhead(size: int) -> int:
 def plain_size(stored: int) -> int | None:
     """Return the size of the plaintext of a stored object; None if no object has this size."""
     size = stored - _overhead(0)
-    for _ in range(_ROUNDS):  # the overhead is a four-thousandth of the size, so this ends soon
+    for _ in range(_ROUNDS):  # the overhead is a four-thousandth of the size, so this converges quickly
         if size < 0:
             return None
         closer = stored - _overhead(size)
@@ -88,9 +88,9 @@ class Part(msgspec.Struct, frozen=True, gc=False):
     """A part of an object."""
 
     number: int
-    """As in the multipart upload, which its stream is bound to; 0 for an object that was stored at once."""
+    """The part number, to which the part's stream is bound; 0 for a single-part object."""
     size: int
-    """Of the plaintext."""
+    """Size of the plaintext in bytes."""
 
 
 def encode_manifest(parts: Sequence[Part]) -> bytes:
@@ -107,41 +107,41 @@ def trailer(parts: Sequence[Part], manifest: bytes) -> bytes:
 def decode_manifest(content: bytes, size: int) -> tuple[Part, ...]:
     """Return the parts; raises FormatError unless they make up an object of this size."""
     if not content or len(content) % _ENTRY.size:
-        raise FormatError("not a manifest")
+        raise FormatError("the manifest is empty or has a partial entry")
     parts = tuple([Part(*entry) for entry in _ENTRY.iter_unpack(content)])
     if sum(part.size for part in parts) != size:
-        raise FormatError("the manifest is of an object of another size")
+        raise FormatError("the parts in the manifest do not add up to the object's size")
     return parts
 
 
 class Piece(msgspec.Struct, frozen=True, gc=False):
-    """Successive segments of one part."""
+    """Consecutive segments of one part."""
 
     part: Part
     first: int
-    """Number of the first segment."""
+    """Index of the first segment."""
     last: int
     skip: int
-    """Bytes to leave out at the beginning of the first segment's plaintext."""
+    """Bytes to skip at the beginning of the first segment's plaintext."""
     size: int
-    """Bytes of plaintext that are wanted."""
+    """Bytes of plaintext to return."""
 
 
 class ReadPlan(msgspec.Struct, frozen=True, gc=False):
-    """What to read of a stored object for a range of its plaintext."""
+    """The stored bytes and segments to read for a range of plaintext."""
 
     start: int
     """Offset in the stored object."""
     end: int
-    """Offset behind the last byte."""
+    """Offset just past the last byte."""
     pieces: tuple[Piece, ...]
-    """They follow one another in the stored object."""
+    """They are contiguous in the stored object."""
     header_at: int | None
-    """Where the first piece's header is, if it is not among the bytes that are read."""
+    """Offset of the first piece's stream header, if that lies outside the bytes to read."""
 
 
 def plan(parts: Sequence[Part], start: int, end: int) -> ReadPlan:
-    """Return what to read for the plaintext from ``start`` up to ``end``, which must lie within the object."""
+    """Return the read plan for the plaintext from ``start`` up to ``end``, which must lie within the object."""
     plain_starts = [0, *accumulate(part.size for part in parts)]
     stored_starts = [0, *accumulate(stream_size(part.size) for part in parts)]
     place = min(bisect_right(plain_starts, start) - 1, len(parts) - 1)
@@ -162,7 +162,7 @@ def plan(parts: Sequence[Part], start: int, end: int) -> ReadPlan:
 
 
 def segment_at(offset: int) -> int:
-    """Return the number of the segment that has this byte of the plaintext."""
+    """Return the index of the segment that contains this plaintext offset."""
     return (offset + HEADER) // PLAIN
 
 

@@ -1,4 +1,4 @@
-"""Lifecycle rules, which the object store carries out: with names and sizes of objects as it has them."""
+"""Translates lifecycle rules between clients and the object store, which sees encoded names and ciphertext sizes."""
 
 from collections.abc import Callable, Mapping
 from typing import Final
@@ -23,7 +23,7 @@ class TagFilter(msgspec.Struct, frozen=True, gc=False):
     tags: frozenset[tuple[str, str]]
 
     def matches(self, tags: Mapping[str, str]) -> bool:
-        """Whether an object with these tags has all that the rule asks for."""
+        """Whether these tags include all tags of the filter."""
         return self.tags <= set(tags.items())
 
 
@@ -42,17 +42,18 @@ def find_tag_filters(document: bytes) -> list[TagFilter]:
 
 
 def stored_rules(document: bytes) -> bytes:
-    """Return a client's rules as the object store gets them.
+    """Translate a client's lifecycle rules for the object store.
 
-    Raises ServiceError NotImplemented for one that moves objects where nobody could read them.
+    Raises ServiceError NotImplemented for a transition to an archive storage class, from which objects could not be
+    read.
     """
     if any(name.text in ARCHIVES for name in parse_document(document).iterfind(".//{*}StorageClass")):
-        raise ServiceError("NotImplemented", "The storage service offers no storage classes for archives.")
+        raise ServiceError("NotImplemented", "The storage service does not support archive storage classes.")
     return _translated(document, stored_prefix, layout.object_size)
 
 
 def shown_rules(document: bytes) -> bytes:
-    """Return the object store's rules as their client wrote them."""
+    """Translate the object store's lifecycle rules back to those that the client sent."""
     return _translated(document, key_of, lambda size: layout.plain_size(size) or 0)
 
 
@@ -63,6 +64,6 @@ def _translated(document: bytes, name: Callable[[str], str], size: Callable[[int
     for limit in (found for tag in _SIZES for found in root.iterfind(f".//{{*}}{tag}")):
         text = (limit.text or "").strip()
         if not (text.isascii() and text.isdecimal() and len(text) < 20):  # noqa: PLR2004 - the largest object has fewer
-            raise ServiceError("MalformedXML", "The size of an object is a number.")
+            raise ServiceError("MalformedXML", "An object size in a filter must be a non-negative integer.")
         limit.text = str(size(int(text)))
     return tostring(root)

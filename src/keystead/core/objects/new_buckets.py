@@ -1,4 +1,4 @@
-"""What a request to make a bucket asks for: its name, its region and its tags."""
+"""Parses and validates a CreateBucket request: the bucket's name, region and tags."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -13,29 +13,29 @@ from keystead.errors import ServiceError
 from keystead.identifiers import Region
 
 ANYWHERE: Final = "us-east-1"
-"""A client of this region can make buckets in all others, and make one of his own there again, as in Amazon S3."""
+"""As in Amazon S3, clients of this region can create buckets in any region, and re-create their own buckets here."""
 _REGION: Final = "LocationConstraint"
 _TAGS: Final = "Tags"
 _MOST_TAGS: Final = 50
 _RESERVED: Final = re.compile(r"\.\.|^(xn--|sthree-|amzn-s3-demo-)|(-s3alias|--ol-s3|\.mrap|--x-s3|--table-s3)$")
-"""What Amazon S3 has in no name of a new bucket."""
+"""Prefixes, suffixes and sequences that Amazon S3 forbids in the name of a new bucket."""
 
 
 class NewBucket(msgspec.Struct, frozen=True):
-    """What the body of the request says."""
+    """The settings in the body of CreateBucket."""
 
     region: str = ""
-    """Empty for the one that the request is signed for."""
+    """Empty for the region that the request is signed for."""
     tags: Mapping[str, str] = {}
 
 
 def parse_new_bucket(body: bytes) -> NewBucket:
-    """Return what a CreateBucketConfiguration says; raises ServiceError for what cannot be done."""
+    """Parse a CreateBucketConfiguration; raises ServiceError for unsupported or invalid settings."""
     if not body:
         return NewBucket()
     root = parse_document(body)
     if not {name_of(element) for element in root} <= {_REGION, _TAGS}:
-        raise ServiceError("NotImplemented", "The storage service offers no such configuration of a bucket.")
+        raise ServiceError("NotImplemented", "CreateBucket supports only LocationConstraint and Tags.")
     tags = read_tagging(body)
     check_tags(tags, _MOST_TAGS)
     return NewBucket(root.findtext(f"{{*}}{_REGION}", "").strip(), tags)
@@ -48,7 +48,7 @@ def check_new_name(bucket: str) -> None:
 
 
 def location(wanted: str, signed: Region, served: Sequence[str]) -> Region:
-    """Return the region of a new bucket, whose request is signed for another one perhaps.
+    """Return the region of a new bucket, which may differ from the region that the request is signed for.
 
     Raises ServiceError: InvalidLocationConstraint, IllegalLocationConstraintException.
     """

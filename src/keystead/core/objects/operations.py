@@ -1,7 +1,7 @@
-"""The operations of Amazon S3 that the storage service offers, and how a request names one.
+"""The S3 operations that the storage service supports, and how a request selects one.
 
-Whatever is not in the table is refused. A subresource that was ignored would turn the request into another one: a
-``PUT`` of an object's access control list into one of the object.
+Anything that is not in the table is rejected. Ignoring a subresource would turn a request into a different one: a
+``PUT`` of an object's ACL would overwrite the object.
 """
 
 from collections.abc import Collection, Mapping
@@ -16,7 +16,7 @@ Scope: TypeAlias = Literal["service", "bucket", "object"]
 
 
 class KeyNeed(Enum):
-    """What an operation needs the key for."""
+    """How an operation uses the KMS key."""
 
     NONE = "none"
     NEW = "new data key"
@@ -30,12 +30,12 @@ class ObjectOperation(msgspec.Struct, frozen=True, gc=False):
 
     name: str
     permission: str
-    """The action in policies."""
+    """The IAM action that it needs."""
     key_use: KeyNeed = KeyNeed.NONE
     parameters: frozenset[str] = frozenset()
-    """Names that the query may have besides the subresource."""
+    """The query parameters that it accepts besides the subresource."""
     version_permission: str = ""
-    """The action if the request names a version of the object; by default the same."""
+    """The IAM action if the request names a version; by default the same as ``permission``."""
 
 
 _NEW, _READ, _COPY = KeyNeed.NEW, KeyNeed.READ, KeyNeed.COPY
@@ -52,9 +52,9 @@ _SHOWN: Final = frozenset(
         "expires",
     )
 )
-"""Parameters that replace headers of the answer."""
+"""Parameters that replace response headers."""
 _ANY: Final = frozenset({"x-id"})
-"""Parameters that clients add to any request, without a meaning."""
+"""SDKs add these to any request, and they have no meaning."""
 
 
 def _op(name: str, permission: str = "", key_use: KeyNeed = KeyNeed.NONE, *parameters: str) -> ObjectOperation:
@@ -146,7 +146,7 @@ OPERATIONS: Final[Mapping[tuple[Scope, str, str], ObjectOperation]] = {
         "RewrapObject", "keystead:RewrapObject", _COPY, _VERSION, "keystead:RewrapObject"
     ),
 }
-"""By scope, method and subresource. Requests with a source to copy from have subresources of their own."""
+"""By scope, method and subresource. Requests with a copy source have pseudo-subresources of their own."""
 _COPIES: Final = {"": "copy", "uploadId": "copy part"}
 _SUBRESOURCES: Final = frozenset(subresource for _, _, subresource in OPERATIONS) - {"", "copy", "copy part"}
 
@@ -162,5 +162,5 @@ def find_operation(scope: Scope, method: str, parameters: Collection[str], *, ha
         subresource = _COPIES.get(subresource, "no copy")
     found = OPERATIONS.get((scope, method, subresource))
     if found is None or not found.parameters | named | _ANY >= set(parameters):
-        raise ServiceError("NotImplemented", "The storage service does not offer this operation or parameter.")
+        raise ServiceError("NotImplemented", "The storage service does not support this operation or parameter.")
     return found

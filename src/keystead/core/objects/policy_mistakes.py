@@ -1,4 +1,4 @@
-"""Finds statements about buckets and objects that no request can match. AWS refuses such policies."""
+"""Finds policy statements about buckets and objects that no request can match. AWS rejects such policies."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -18,7 +18,7 @@ _SCOPES: Final[dict[str, Scope]] = {
     for action in (operation.permission, operation.version_permission)
     if action
 }
-"""The kind of resource of each action."""
+"""The kind of resource that each action applies to."""
 _REGIONAL_S3_RESOURCES: Final = ("accesspoint/", "access-grants/", "async-request/", "job/", "storage-lens")
 """Resources of Amazon S3 whose ARNs do have a region or an account. Policies written for AWS may name them."""
 
@@ -50,7 +50,7 @@ def find_inapplicable_actions(statement: Statement) -> Iterator[str]:
 
 
 def require_effective_denies(document: PolicyDocument) -> None:
-    """Raise MalformedPolicyDocumentException for a Deny of which no action applies to any of its resources."""
+    """Raise MalformedPolicyDocumentException for a Deny whose actions apply to none of its resources."""
     for statement in document.statements:
         if statement.effect is Effect.DENY and statement.actions is not None and _is_inapplicable(statement):
             raise malformed("Action does not apply to any resource(s) in statement")

@@ -1,4 +1,4 @@
-"""Ranges of objects that clients name."""
+"""Parses the source range of UploadPartCopy."""
 
 import re
 from typing import Final
@@ -9,9 +9,10 @@ _COPIED: Final = re.compile(r"bytes=(\d{1,20})-(\d{1,20})", re.ASCII)
 
 
 def copied_range(text: str, size: int) -> tuple[int, int]:
-    """Return which bytes of an object of this size a part is copied from, up to behind the last.
+    """Return the byte range to copy from an object of this size, with an exclusive end.
 
-    Raises ServiceError InvalidArgument unless the object has all of them: a shorter part would be missed by nobody.
+    Raises ServiceError InvalidArgument unless the object contains the whole range, because a shorter part would go
+    unnoticed.
     """
     found = _COPIED.fullmatch(text.strip())
     if found is None or int(found[1]) > int(found[2]):

@@ -1,4 +1,4 @@
-"""Parses requests to the storage service: operation, bucket, object, and what headers ask for."""
+"""Parses S3 requests into operation, bucket, object, query parameters and headers."""
 
 import re
 from collections.abc import Mapping
@@ -12,17 +12,17 @@ from keystead.core.objects.operations import ObjectOperation, Scope, find_operat
 from keystead.errors import ServiceError
 
 SYSTEM_BUCKET: Final = "keystead-system"
-"""Bucket of the object store in which the storage service keeps its own records. No client can name it."""
+"""The bucket in which the storage service stores its own records. Clients cannot access it."""
 LONGEST_KEY: Final = 1024
-"""Bytes of an object's name in UTF-8."""
+"""Maximum length of an object key in UTF-8."""
 _BUCKET: Final = re.compile(r"(?!\d+\.\d+\.\d+\.\d+$)[a-z0-9](?:[a-z0-9.-]{1,61})[a-z0-9]")
 _SIGNATURE: Final = frozenset(
     f"X-Amz-{name}"
     for name in ("Algorithm", "Credential", "Date", "Expires", "Security-Token", "Signature", "SignedHeaders")
 )
-"""Parameters that belong to the signature of a URL."""
+"""The query parameters that make up the signature of a presigned URL."""
 _FORMER_SIGNATURE: Final = "AWSAccessKeyId"
-"""Parameter of URLs that are presigned with version 2 of the signature."""
+"""Marks a URL that is presigned with Signature Version 2."""
 
 
 class ObjectName(msgspec.Struct, frozen=True, gc=False):
@@ -40,17 +40,17 @@ class ObjectName(msgspec.Struct, frozen=True, gc=False):
 
 
 class ObjectRequest(msgspec.Struct, frozen=True, gc=False, kw_only=True):
-    """A parsed request. Nobody has checked its signature."""
+    """A parsed S3 request whose signature has not been verified."""
 
     operation: ObjectOperation
     target: ObjectName
-    """Bucket and object; both empty for the list of buckets, and the object's name for requests on a bucket."""
+    """The key is empty for bucket operations, and the bucket is also empty for ListBuckets."""
     source: ObjectName | None
     """The object to copy from."""
     parameters: Mapping[str, str]
     """The query, without signature and headers."""
     headers: Mapping[str, str]
-    """By lower-case name, with those that the query has."""
+    """By lower-case name, including those in the query string."""
 
     @property
     def key_id(self) -> str | None:
@@ -59,10 +59,10 @@ class ObjectRequest(msgspec.Struct, frozen=True, gc=False, kw_only=True):
 
 
 def parse(method: str, path: bytes, query: bytes, headers: Mapping[str, str], domain: str) -> ObjectRequest:
-    """Return the request.
+    """Parse an S3 request; raises ServiceError with Amazon S3's error code.
 
-    ``domain`` is the storage service's own host name: the bucket is what the Host header has before it, or else the
-    first part of the path. Raises ServiceError with the code of Amazon S3.
+    ``domain`` is the storage service's own host name. The bucket is the label before it in the Host header, or else the
+    first segment of the path.
     """
     bucket, key = address(path, headers.get("host", ""), domain)
     given = parse_query(query)
@@ -92,7 +92,7 @@ def check_bucket_name(bucket: str) -> None:
 
 
 def parse_query(query: bytes) -> dict[str, str]:
-    """Return the parameters of a query but those of its signature; raises ServiceError."""
+    """Return the query parameters, except those of the signature; raises ServiceError."""
     found: dict[str, str] = {}
     for part in query.split(b"&") if query else ():
         name, _, value = part.partition(b"=")
@@ -108,7 +108,7 @@ def parse_query(query: bytes) -> dict[str, str]:
 
 
 def address(path: bytes, host: str, domain: str) -> tuple[str, str]:
-    """Return the bucket and the object that a request is for; either may be empty. Raises ServiceError."""
+    """Return the bucket and the object key that a request addresses; either may be empty. Raises ServiceError."""
     name = host.rpartition(":")[0] if re.search(r":\d+$", host) else host
     rest = _text(path.removeprefix(b"/"))
     if domain and name.lower().endswith(f".{domain}"):
@@ -121,9 +121,9 @@ def address(path: bytes, host: str, domain: str) -> tuple[str, str]:
 
 
 def _source(header: str) -> ObjectName:
-    """Return the object that a copy is made of: ``/BUCKET/KEY``, URL-encoded, perhaps with a version.
+    """Parse a copy source: ``/BUCKET/KEY``, URL-encoded, with an optional version ID.
 
-    A plus sign is a space: Go and Java have functions that write it so.
+    A plus sign means a space, because URL-encoding functions of Go and Java write it that way.
     """
     path, _, version = header.partition("?versionId=")
     bucket, _, key = _text(path.encode("latin-1").replace(b"+", b" ").removeprefix(b"/")).partition("/")

@@ -1,7 +1,7 @@
-"""Reads and writes amendments, which say what has changed of an object since it was stored.
+"""Reads and writes amendments, the records of an object's current data key, tags and metadata.
 
-Each is written under the condition that nobody else wrote it meanwhile. So no process has to hold a lock that another
-one could not see, and one that is killed leaves nothing half done.
+Every write is conditional on the amendment being unchanged since it was read. So processes need no shared lock, and a
+killed process leaves no partial update.
 """
 
 import asyncio
@@ -25,14 +25,15 @@ from keystead.services.storage.recent import FRESH, RecentObjects
 from keystead.services.storage.stored_listings import pages
 
 ReadLevel: TypeAlias = Callable[[], Awaitable[int]]
-"""Returns the format level in force."""
+"""Returns the installation's current format level."""
 _ANNOUNCED: Final = b"soon"
+"""Content of a bucket's amendment marker while some service may still have it cached as missing."""
 _KNOWN: Final = b"now"
-"""What the mark of a bucket has while some service may still take it for missing, and afterwards."""
+"""Content of the marker once every service looks for amendments in the bucket."""
 
 
 class DamagedAmendment(ServiceError):
-    """An amendment is not what a storage service wrote. That is permanent, so clients must not retry."""
+    """An amendment is corrupt. The damage is permanent, so clients must not retry."""
 
     def __init__(self) -> None:
         super().__init__(
@@ -43,7 +44,7 @@ class DamagedAmendment(ServiceError):
 
 
 class Amendments:
-    """The amendments of all buckets. Owned by one event loop."""
+    """Stores the amendments of all buckets. Owned by one event loop."""
 
     def __init__(self, store: ObjectStore, recent: RecentObjects, level: ReadLevel) -> None:
         self._store = store
@@ -52,14 +53,14 @@ class Amendments:
         self._is_permitted = False
 
     async def are_permitted(self) -> bool:
-        """Whether all services of the installation read amendments; once they do, they always will."""
+        """Whether the format level allows amendments, so that all services read them. Once true, it stays true."""
         self._is_permitted = self._is_permitted or await self._level() >= LEVEL
         return self._is_permitted
 
     async def read(self, name: ObjectName, original: str) -> tuple[Amendment | None, str]:
-        """Return the amendment of the stored object with this metadata, and its ETag; None and empty without one.
+        """Return the amendment and its ETag for the object with this envelope metadata, or ``(None, "")``.
 
-        Raises DamagedAmendment for one that no storage service wrote.
+        Raises DamagedAmendment if the amendment is corrupt.
         """
         if not await self.may_exist(name.bucket):
             return None, ""
@@ -76,27 +77,27 @@ class Amendments:
 
     async def may_exist(self, bucket: str, /) -> bool:
         """Whether a bucket has amendments, or is about to get its first one."""
-        # The mark alone is not enough: if it were lost, all objects would fall back to their original keys and tags.
+        # The marker alone is not enough: if it were lost, all objects would fall back to their original keys and tags.
         return bool(await self._recent.read(mark_of(bucket))) or await self._recent.has_objects(
             amendments_of(ObjectName(bucket, ""))
         )
 
     async def announce(self, bucket: str) -> None:
-        """Have every storage service look for amendments in a bucket, before the first one is written.
+        """Make every storage service look for amendments in a bucket, before the first one is written.
 
-        They do so for no other bucket, because it costs a request to the object store for each that they serve.
+        Services skip the lookup in other buckets, because it costs one more object store request per client request.
         """
         mark = mark_of(bucket)
         content, _ = await self._store.get(mark)
         if content == _KNOWN:
             return
         await self._store.put(mark, _ANNOUNCED)
-        await asyncio.sleep(2 * FRESH)  # clocks of hosts need not run at the very same speed
+        await asyncio.sleep(2 * FRESH)  # twice, because the clocks of hosts can run at different rates
         await self._store.put(mark, _KNOWN)
         self._recent.forget(mark)
 
     async def write(self, name: ObjectName, original: str, amendment: Amendment, replaced: str) -> bool:
-        """Store an amendment in place of the one with this ETag, if any; return False if another one is there."""
+        """Replace the amendment that has the expected ETag, or create it if that is empty; False on a conflict."""
         condition = {"if-match": replaced} if replaced else {"if-none-match": "*"}
         path, content = amendment_name(name, original), encode_amendment(amendment)
         try:
@@ -111,7 +112,7 @@ class Amendments:
             return current == content
 
     async def list(self, name: ObjectName) -> tuple[str, ...]:
-        """Return where the amendments under an object's name are; without a key, all of its bucket."""
+        """Return the paths of all amendments for an object key, or for the whole bucket if the key is empty."""
         if not await self.may_exist(name.bucket):
             return ()
         prefix = quoted(amendments_of(name).partition("/")[2])
@@ -124,6 +125,6 @@ class Amendments:
         )
 
     async def delete(self, places: Iterable[str]) -> None:
-        """Delete amendments of objects that are gone, which nobody reads any more."""
+        """Delete the amendments at these paths. Their objects must already be gone."""
         for place in places:
             await self._store.read("DELETE", place)

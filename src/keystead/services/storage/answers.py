@@ -1,8 +1,9 @@
-"""Answers to clients: the headers of objects, and errors in the words of Amazon S3."""
+"""Builds responses to clients: object headers, and errors with Amazon S3's codes."""
 
 import re
 from collections.abc import Mapping
 from email.utils import parsedate_to_datetime
+from http import HTTPStatus
 from typing import Final
 
 from aiohttp import ClientResponse
@@ -46,39 +47,39 @@ _OF_OBJECTS: Final = frozenset(
         "allow",
     )
 )
-"""Headers of the object store that clients get."""
+"""Response headers of the object store that are passed on to clients."""
 _METADATA: Final = "x-amz-meta-"
 _NO_PARTS: Final = "-0"
 _SHOWN_ETAG: Final = re.compile(rf'{_NO_PARTS}(?=["\s,]|$)')
 _CONDITIONS: Final = ("if-match", "if-none-match", "if-range")
-"""Ends of the names of headers with ETags."""
+"""Suffixes of the names of request headers that contain ETags."""
 _STATUS: Final[Mapping[str, int]] = {
-    "AccessControlListNotSupported": 400,
-    "AccessDenied": 403,
-    "AccessForbidden": 403,
-    "BucketAlreadyExists": 409,
-    "BucketAlreadyOwnedByYou": 409,
-    "InternalError": 500,
-    "InvalidAccessKeyId": 403,
-    "InvalidObjectState": 403,
-    "InvalidPartNumber": 416,
-    "InvalidRange": 416,
-    "MethodNotAllowed": 405,
-    "MissingContentLength": 411,
-    "NoSuchBucket": 404,
-    "NoSuchBucketPolicy": 404,
-    "NoSuchKey": 404,
-    "NoSuchUpload": 404,
-    "NotImplemented": 501,
-    "OperationAborted": 409,
-    "PreconditionFailed": 412,
-    "QuotaExceeded": 403,
-    "RequestTimeTooSkewed": 403,
-    "ServiceUnavailable": 503,
-    "SignatureDoesNotMatch": 403,
-    "SlowDown": 503,
+    "AccessControlListNotSupported": HTTPStatus.BAD_REQUEST,
+    "AccessDenied": HTTPStatus.FORBIDDEN,
+    "AccessForbidden": HTTPStatus.FORBIDDEN,
+    "BucketAlreadyExists": HTTPStatus.CONFLICT,
+    "BucketAlreadyOwnedByYou": HTTPStatus.CONFLICT,
+    "InternalError": HTTPStatus.INTERNAL_SERVER_ERROR,
+    "InvalidAccessKeyId": HTTPStatus.FORBIDDEN,
+    "InvalidObjectState": HTTPStatus.FORBIDDEN,
+    "InvalidPartNumber": HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE,
+    "InvalidRange": HTTPStatus.REQUESTED_RANGE_NOT_SATISFIABLE,
+    "MethodNotAllowed": HTTPStatus.METHOD_NOT_ALLOWED,
+    "MissingContentLength": HTTPStatus.LENGTH_REQUIRED,
+    "NoSuchBucket": HTTPStatus.NOT_FOUND,
+    "NoSuchBucketPolicy": HTTPStatus.NOT_FOUND,
+    "NoSuchKey": HTTPStatus.NOT_FOUND,
+    "NoSuchUpload": HTTPStatus.NOT_FOUND,
+    "NotImplemented": HTTPStatus.NOT_IMPLEMENTED,
+    "OperationAborted": HTTPStatus.CONFLICT,
+    "PreconditionFailed": HTTPStatus.PRECONDITION_FAILED,
+    "QuotaExceeded": HTTPStatus.FORBIDDEN,
+    "RequestTimeTooSkewed": HTTPStatus.FORBIDDEN,
+    "ServiceUnavailable": HTTPStatus.SERVICE_UNAVAILABLE,
+    "SignatureDoesNotMatch": HTTPStatus.FORBIDDEN,
+    "SlowDown": HTTPStatus.SERVICE_UNAVAILABLE,
 }
-"""HTTP status by code; 400 for others."""
+"""Error codes that are not listed have the status 400."""
 _OTHER_NAMES: Final[Mapping[str, str]] = {
     "AccessDeniedException": "AccessDenied",
     "DependencyTimeoutException": "ServiceUnavailable",
@@ -88,36 +89,35 @@ _OTHER_NAMES: Final[Mapping[str, str]] = {
     "ThrottlingException": "SlowDown",
     "UnrecognizedClientException": "InvalidAccessKeyId",
 }
-"""Codes of Amazon S3 for those of AWS KMS and of the authentication service."""
+"""Amazon S3's equivalents for error codes of AWS KMS and of the authentication service."""
 _OF_KMS: Final = "Exception"
 _DELETE_MARKER_HEADERS: Final = ("x-amz-delete-marker", "x-amz-version-id")
-_NOT_MODIFIED: Final = 304
 _RENEWED: Final = ("Cache-Control", "ETag", "Expires", "Last-Modified", "Vary")
-"""Headers of an answer without the object, which the client has (RFC 9110, 15.4.5)."""
+"""Headers of a 304 response, with which the client refreshes its cached copy (RFC 9110, 15.4.5)."""
 
 
 def shown_etag(etag: str) -> str:
-    """Return an ETag of the object store as clients see it, in quotes.
+    """Convert an ETag of the object store to the quoted ETag that clients see.
 
-    That of an object that was stored at once is the MD5 of its ciphertext. Clients would compare it with the MD5 of the
-    content, unless it has a number of parts.
+    The ETag of a single-part object is the MD5 of its ciphertext. Clients would compare it with the MD5 of the
+    plaintext, unless it ends with a part count.
     """
     bare = etag.strip('"')
     return f'"{bare}"' if "-" in bare else f'"{bare}{_NO_PARTS}"'
 
 
 def shown_time(header: str) -> str:
-    """Return the time in a header as documents have it, in the only form that most clients read there."""
+    """Convert an HTTP date to the only timestamp format that most clients accept in XML."""
     return parsedate_to_datetime(header).strftime("%Y-%m-%dT%H:%M:%S.000Z")
 
 
 def stored_etags(name: str, value: str) -> str:
-    """Return the value of a header with the ETags of the object store, if it has ETags that clients saw."""
+    """Convert the client ETags in a conditional header to the object store's; leave other headers unchanged."""
     return _SHOWN_ETAG.sub("", value) if name.endswith(_CONDITIONS) else value
 
 
 def object_headers(response: ClientResponse | StoreError) -> CIMultiDict[str]:
-    """Return the headers of the object store that clients get."""
+    """Return the response headers of the object store that are passed on to clients."""
     return CIMultiDict(
         (name, shown_etag(value) if lowered == "etag" else value)
         for name, value in response.headers.items()
@@ -126,18 +126,18 @@ def object_headers(response: ClientResponse | StoreError) -> CIMultiDict[str]:
 
 
 def xml_answer(body: bytes, headers: Mapping[str, str] | None = None) -> Response:
-    """Return an answer with an XML document. A content type in ``headers`` is that of an object."""
+    """Return a response with an XML body. A content type in ``headers`` describes an object and is dropped."""
     others = {name: value for name, value in (headers or {}).items() if name.lower() != "content-type"}
     return Response(body=body, headers=others, content_type=XML)
 
 
 def encryption_headers(key_arn: str) -> dict[str, str]:
-    """Return the headers that tell how an object is encrypted."""
+    """Return the server-side encryption headers for an object under this KMS key."""
     return {ENCRYPTION: "aws:kms", KEY: key_arn}
 
 
 def shown_error(error: Exception) -> ServiceError:
-    """Return the error that the client sees: internal ones only say whether a retry may help."""
+    """Return the error that the client sees. Internal errors only reveal whether a retry may help."""
     if isinstance(error, PeerUnavailable):
         return ServiceError("ServiceUnavailable", "Please reduce your request rate.")
     if not isinstance(error, ServiceError):
@@ -150,20 +150,20 @@ def error_answer(error: Exception, request_id: bytes, resource: str, *, with_bod
     """Return the response to a failed request."""
     headers = {"x-amz-request-id": format_request_id(request_id).decode()}
     shown = shown_error(error)
-    status = error.status if isinstance(error, StoreError) else _STATUS.get(shown.code, 400)
-    if isinstance(error, StoreError) and status == _NOT_MODIFIED:  # caches renew what they have by these
+    status = error.status if isinstance(error, StoreError) else _STATUS.get(shown.code, HTTPStatus.BAD_REQUEST)
+    if isinstance(error, StoreError) and status == HTTPStatus.NOT_MODIFIED:  # caches refresh from these headers
         found = object_headers(error)
         return Response(status=status, headers=headers | {name: found[name] for name in _RENEWED if name in found})
     if isinstance(error, StoreError) and "x-amz-delete-marker" in error.headers:
         headers |= {name: error.headers[name] for name in _DELETE_MARKER_HEADERS if name in error.headers}
     members = {"Code": shown.code, "Message": shown.message or shown.code, "Resource": resource}
-    if region := expected_region(shown):  # some clients sign again for it
+    if region := expected_region(shown):  # some clients retry with a signature for this region
         members["Region"] = region
     members["RequestId"] = headers["x-amz-request-id"]
-    body = document("Error", members, namespace="") if with_body else None  # clients look for it without a namespace
+    body = document("Error", members, namespace="") if with_body else None  # clients expect no namespace here
     return Response(status=status, body=body, headers=headers, content_type=XML)
 
 
 def damaged() -> ServiceError:
-    """Return the error for an object that is not what was stored."""
-    return ServiceError("InternalError", "The object store does not have this object as it was stored.")
+    """Return the error for an object that was corrupted or tampered with in the object store."""
+    return ServiceError("InternalError", "This object is damaged or was modified in the object store.")

@@ -1,9 +1,10 @@
-"""Leads each request to what serves it, and answers with an error if that fails."""
+"""Routes each S3 request to its handler, and turns exceptions into error responses."""
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
+from http import HTTPStatus
 from typing import Final, TypeAlias
 from xml.etree.ElementTree import tostring
 
@@ -39,18 +40,17 @@ from keystead.services.storage.uploads import Uploads
 
 Serve: TypeAlias = Callable[[ReceivedRequest, BaseRequest], Awaitable[StreamResponse]]
 Reporter: TypeAlias = Callable[[str, str], None]
-"""Logs the id of a failed request and the name of the error. No value of the request reaches a log."""
+"""Logs the ID of a failed request and the name of the error. No value from the request reaches a log."""
 UNKNOWN: Final = "unknown"
 _LEFT: Final = 499
-"""Status without a meaning for anybody."""
+"""A placeholder status for a client that has disconnected. It is never delivered."""
 _PREFLIGHT: Final = "OPTIONS"
-_MISSING: Final = 404
 _MOST_LISTED: Final = 2 * 1024 * 1024
-"""Bytes of the longest list of objects to delete."""
+"""Maximum size of the body of DeleteObjects."""
 
 
 class Application:
-    """Answers HTTP requests. Owned by one event loop."""
+    """The HTTP application of the storage service. Owned by one event loop."""
 
     def __init__(
         self,
@@ -82,7 +82,7 @@ class Application:
         self._report = report
         self._request_ids = RequestIds(randomness)
         self.served: Counter[tuple[str, str]] = Counter()
-        """Requests since the start, by operation and the code of the error."""
+        """Number of requests since startup, by operation and error code."""
         self._serve: Mapping[str, Serve] = {
             "AbortMultipartUpload": uploads.abort,
             "CompleteMultipartUpload": uploads.complete,
@@ -118,24 +118,24 @@ class Application:
             "UploadPart": uploads.put_part,
             "UploadPartCopy": uploads.copy_part,
         }
-        """Other operations concern the object store alone."""
+        """By operation name. Other operations are forwarded to the object store."""
         self._relay = buckets.relay
 
     async def __call__(self, http: BaseRequest) -> StreamResponse:
-        """Answer one request."""
+        """Handle one request."""
         sharing: dict[str, str] = {}
         if "Origin" in http.headers and http.method != _PREFLIGHT:
-            with suppress(ServiceError):  # which the request itself meets, too
+            with suppress(ServiceError):  # the request itself will fail with the same error
                 sharing = await self._shared(http, http.method)
         answer = await self._answer(http, sharing)
         if not answer.prepared:
             answer.headers.update(sharing)
         if not http.content.is_eof():
-            answer.force_close()  # what is left of the body is not the next request
+            answer.force_close()  # the unread body must not be parsed as the next request
         return answer
 
     async def _answer(self, http: BaseRequest, sharing: Mapping[str, str]) -> StreamResponse:
-        """Return the answer to a request, whatever happens. ``sharing`` are the headers that it has for web pages."""
+        """Run the handler of a request and return a response, even if the handler fails."""
         request_id, operation = self._request_ids.make(), UNKNOWN
         try:
             if http.method == _PREFLIGHT:
@@ -147,22 +147,22 @@ class Application:
             if not answer.prepared:
                 answer.headers["x-amz-request-id"] = format_request_id(request_id).decode()
             self.served[operation, ""] += 1
-        except ConnectionError:  # the client has left, and gets nothing of this answer
+        except ConnectionError:  # the client has disconnected and never sees this response
             self.served[operation, "ClientClosedRequest"] += 1
             answer = Response(status=_LEFT)
             answer.force_close()
             return answer
-        except Exception as error:  # noqa: BLE001 - the client gets an answer, and other requests go on
+        except Exception as error:  # noqa: BLE001 - the client gets a response, and other requests continue
             self.served[operation, shown_error(error).code] += 1
             if not isinstance(error, ServiceError | PeerUnavailable):
                 self._report(format_request_id(request_id).decode(), type(error).__name__)
             if http.transport is not None and http.writer.output_size:
-                http.transport.abort()  # part of an object was sent: it must not look whole
+                http.transport.abort()  # part of an object was sent: it must not look complete
             answer = error_answer(error, request_id, http.path, with_body=http.method != "HEAD")
         return answer
 
     def _receive(self, http: BaseRequest) -> ReceivedRequest:
-        """Return the parsed request; raises ServiceError."""
+        """Parse an HTTP request; raises ServiceError."""
         headers: dict[str, str] = {}
         for raw_name, raw_value in http.raw_headers:
             name, value = raw_name.decode("latin-1").lower(), raw_value.decode("latin-1").strip(" \t")
@@ -182,7 +182,7 @@ class Application:
         return ReceivedRequest(parse(http.method, path, query, understood, self._domain), signed)
 
     async def _delete_objects(self, received: ReceivedRequest, http: BaseRequest) -> Response:
-        """Delete the objects in a list."""
+        """Serve DeleteObjects."""
         body = await Body(http, received.parsed.headers).read(_MOST_LISTED)
         deletions, is_quiet = parse_deletions(received.parsed.target.bucket, body)
         await self._customers.permit(
@@ -195,7 +195,7 @@ class Application:
         return xml_answer(tostring(result))
 
     async def _preflight(self, http: BaseRequest) -> Response:
-        """Say whether a web page may make a request, which needs no signature yet; raises ServiceError."""
+        """Serve a CORS preflight request, which needs no signature; raises ServiceError."""
         method = http.headers.get("Access-Control-Request-Method", "")
         named = http.headers.get("Access-Control-Request-Headers", "").lower().split(",")
         allowed = await self._shared(http, method, [name.strip() for name in named if name.strip()])
@@ -204,9 +204,9 @@ class Application:
         return Response(headers=allowed)
 
     async def _shared(self, http: BaseRequest, method: str, headers: Collection[str] = ()) -> dict[str, str]:
-        """Return the headers that let a web page read an answer, if the bucket's CORS rules allow it.
+        """Return the CORS response headers, if the bucket's CORS rules allow the request.
 
-        Object stores do not agree on what holds for buckets without rules. Raises ServiceError.
+        The rules are evaluated here because object stores disagree about buckets without rules. Raises ServiceError.
         """
         origin = http.headers.get("Origin", "")
         if not origin or not all(map(str.isascii, (origin, *headers))):
@@ -214,7 +214,7 @@ class Application:
         bucket, _ = address(http.raw_path.partition("?")[0].encode(), http.host, self._domain)
         check_bucket_name(bucket)
         response, rules = await self._store.read("GET", bucket, "cors")
-        if response.status == _MISSING:
+        if response.status == HTTPStatus.NOT_FOUND:
             return {}
         require_success(response, rules)
         return shared(rules, origin, method, headers)

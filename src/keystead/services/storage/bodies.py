@@ -1,6 +1,6 @@
-"""The body of a client's request: its size, its chunks, and the checksums that it must match.
+"""Reads the body of a client's request, and verifies its size, chunk signatures and checksums.
 
-Clients send objects as they are, or in the ``aws-chunked`` encoding, which may end with a checksum as a trailer.
+Clients send objects unencoded or in the ``aws-chunked`` encoding, which may end with a checksum in a trailer.
 """
 
 import asyncio
@@ -23,36 +23,36 @@ _TRAILING: Final = "STREAMING-UNSIGNED-PAYLOAD-TRAILER"
 _SIGNED: Final = ("STREAMING-AWS4-HMAC-SHA256-PAYLOAD", "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER")
 _TRAILER_SIGNATURE: Final = "x-amz-trailer-signature"
 _LONGEST_LINE: Final = 16_384
-"""Bytes of a chunk's header, and of all trailers together."""
+"""Limit for a chunk header, and for all trailers together."""
 _SIZE: Final = re.compile(rb"[0-9A-Fa-f]{1,16}")
 _HEX: Final = 16
 _DIGITS: Final = 20
-"""Digits of the longest size, more than any object has."""
+"""More digits than the size of any object has."""
 _SILENCE: Final = 30.0
-"""Seconds in which a client must go on sending: it takes one of the connections to the object store."""
+"""A stalled client is disconnected, because it occupies a connection to the object store."""
 Verify: TypeAlias = Callable[[SignedChunks], Awaitable[None]]
-"""Verifies signatures of chunks; raises ServiceError."""
+"""Verifies chunk signatures; raises ServiceError."""
 
 
 class ChunkSignatures:
-    """Verifies the signatures of chunks, many at a time."""
+    """Verifies chunk signatures in batches."""
 
     def __init__(self, verify: Verify, request_signature: str) -> None:
-        """``request_signature`` is what the first chunk is signed with."""
+        """``request_signature`` is the seed signature, which the first chunk's signature covers."""
         self._verify = verify
         self._previous = request_signature
         self._digests: list[bytes] = []
         self._signature = ""
 
     async def add(self, digest: bytes, signature: str) -> None:
-        """Add a chunk; raises ServiceError if one before it has a wrong signature."""
+        """Queue a chunk, and verify the batch once it is full; raises ServiceError for a wrong signature."""
         self._digests.append(digest)
         self._signature = signature
         if len(self._digests) == MOST_CHUNKS:
             await self.finish()
 
     async def finish(self, *, is_trailer: bool = False) -> None:
-        """Verify what was added; raises ServiceError."""
+        """Verify the queued chunks; raises ServiceError."""
         if self._digests:
             chunks = SignedChunks(self._previous, tuple(self._digests), self._signature, is_trailer)
             await self._verify(chunks)
@@ -60,7 +60,7 @@ class ChunkSignatures:
 
 
 class Body:
-    """The body of a request, to be read once."""
+    """The body of a request. It can be read only once."""
 
     def __init__(self, request: BaseRequest, headers: Mapping[str, str], verify: Verify | None = None) -> None:
         """``verify`` verifies the signatures of chunks.
@@ -74,11 +74,14 @@ class Body:
         if self._payload in _SIGNED and verify is not None:
             self._signatures = ChunkSignatures(verify, headers.get("authorization", "")[-SIGNATURE_LENGTH:])
         elif self._payload.startswith("STREAMING-") and self._payload != _TRAILING:
-            raise ServiceError("NotImplemented", "The storage service does not support this signature of the payload.")
+            raise ServiceError("NotImplemented", "The storage service does not support this payload signing method.")
         self.size = _length(headers, "x-amz-decoded-content-length" if self._is_chunked else "content-length")
-        """Bytes of the decoded body."""
+        """Size of the decoded body in bytes."""
         self._expected: dict[str, tuple[Digest, str]] = {}
-        """Digests with the checksums that they must have, in base64, by header. Those of trailers follow later."""
+        """By header name, a running digest and its expected value in Base64.
+
+        Values from trailers are filled in later.
+        """
         self._expect_checksums(headers)
 
     def _expect_checksums(self, headers: Mapping[str, str]) -> None:
@@ -91,7 +94,7 @@ class Body:
             try:
                 self._expected[PAYLOAD] = (hashlib.sha256(), b64encode(bytes.fromhex(self._payload)).decode())
             except ValueError:
-                raise ServiceError("InvalidArgument", f"{PAYLOAD} is no SHA-256.") from None
+                raise ServiceError("InvalidArgument", f"{PAYLOAD} must be a SHA-256 digest in hexadecimal.") from None
         for name in headers.get("x-amz-trailer", "").lower().split(",") if self._is_chunked else ():
             if name.strip():
                 self._expected[name.strip()] = (digest_for(name.strip().removeprefix(CHECKSUM)), "")
@@ -116,7 +119,7 @@ class Body:
                 raise ServiceError(code, f"The {name} you specified did not match the calculated checksum.")
 
     def checksums(self) -> dict[str, bytes]:
-        """Return the checksums of the body that the client sent, by algorithm, once it is read."""
+        """Return the checksums that the client sent, by algorithm. Call it after reading the body."""
         return {
             name.removeprefix(CHECKSUM): digest.digest()
             for name, (digest, _) in self._expected.items()
@@ -124,13 +127,13 @@ class Body:
         }
 
     async def read(self, most: int) -> bytes:
-        """Return the whole body; raises ServiceError EntityTooLarge for more than ``most`` bytes."""
+        """Return the whole body; raises ServiceError EntityTooLarge if it exceeds ``max_bytes``."""
         if self.size > most:
             raise ServiceError("EntityTooLarge", "Your proposed upload exceeds the maximum allowed size")
         return b"".join([data async for data in self])
 
     async def _continue(self) -> None:
-        """Ask for the body if the client waits for that: it has not sent it, and would not if it was refused."""
+        """Send ``100 Continue`` if the client waits for it. A rejected client then never has to send its body."""
         if self._request.headers.get("Expect", "").lower() == "100-continue":
             await self._request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
             self._request.writer.output_size = 0
@@ -159,7 +162,10 @@ class Body:
         await self._read_trailers()
 
     async def _trailer(self, before: bytes) -> bytes:
-        """Return the next line, empty behind the last one. MinIO's client has an empty one before the signature."""
+        """Return the next trailer line, or empty bytes at the end.
+
+        MinIO's client sends an empty line before the signature.
+        """
         line = await _line(self._request.content)
         return line if line or not before or self._signatures is None else await _line(self._request.content)
 
@@ -184,14 +190,14 @@ class Body:
 
 
 def _length(headers: Mapping[str, str], name: str) -> int:
-    """Return the number of bytes in a header; 0 for a request without a body."""
+    """Return the value of a length header, or 0 for a request without a body."""
     text = headers.get(name)
     if text is None:
         if "transfer-encoding" in headers or name != "content-length":
             raise ServiceError("MissingContentLength", "You must provide the Content-Length HTTP header.")
         return 0
     if not (text.isascii() and text.isdecimal() and len(text) <= _DIGITS):
-        raise ServiceError("InvalidArgument", f"{name} is no number.")
+        raise ServiceError("InvalidArgument", f"{name} must be a non-negative integer.")
     return int(text)
 
 
@@ -208,7 +214,7 @@ async def _next(pieces: AsyncIterator[bytes]) -> bytes:
 
 
 async def _line(content: StreamReader) -> bytes:
-    """Return the next line without its end."""
+    """Return the next line without its line ending."""
     try:
         line = await content.readuntil(b"\n", max_size=_LONGEST_LINE)
     except LineTooLong:

@@ -1,6 +1,7 @@
-"""Makes, lists and deletes buckets, and keeps their records."""
+"""Serves bucket operations, and maintains the bucket records."""
 
 from contextlib import suppress
+from http import HTTPStatus
 from typing import Final
 
 from aiohttp.web import BaseRequest, Response
@@ -29,13 +30,9 @@ from keystead.services.storage.stored_objects import place
 from keystead.services.storage.upload_records import delete_upload_records, list_upload_digests
 
 _CONFIGURATION: Final = 1024 * 1024
-"""Bytes of the longest configuration of a bucket."""
+"""Maximum size of a bucket configuration in a request."""
 _MOST_LISTED: Final = 10_000
-_NO_CONTENT: Final = 204
-_FORBIDDEN: Final = 403
-_NOT_IMPLEMENTED: Final = 501
 _UNAVAILABLE: Final = "ServiceUnavailable"
-_MISSING: Final = 404
 _LIFECYCLE: Final = "PutBucketLifecycleConfiguration"
 _WITHOUT_CONTENT: Final = ("PutBucketPolicy", "PutBucketTagging")
 _LOCK: Final = "x-amz-bucket-object-lock-enabled"
@@ -53,17 +50,18 @@ class Buckets:
         self._amendments = amendments
 
     async def create(self, received: ReceivedRequest, http: BaseRequest) -> Response:
-        """Make a bucket.
+        """Serve CreateBucket.
 
-        Its record comes first, so that a name has one owner. Whoever repeats the request after a failure completes it.
-        Raises ServiceError BucketAlreadyExists for one that others keep in the object store.
+        The bucket record is written first, so that a name has only one owner. Retrying a failed request completes it.
+        Raises ServiceError BucketAlreadyExists if the object store has a bucket of this name that belongs to someone
+        else.
         """
         body = await Body(http, received.parsed.headers).read(_CONFIGURATION)
         bucket, wanted = received.parsed.target.bucket, parse_new_bucket(body)
         check_new_name(bucket)
         verdict = (await self._customers.permit(received, body=body)).request
         if wanted != NewBucket() and not verdict.content:  # an authentication service of version 0.2.0 ignores them
-            raise ServiceError(_UNAVAILABLE, "Regions and tags of buckets need a newer authentication service.")
+            raise ServiceError(_UNAVAILABLE, "Setting a bucket's region or tags needs a newer authentication service.")
         if verdict.record:
             await self._take(bucket, verdict.record)
         await self._store.put(_owned(verdict.account, bucket), b"", {"if-none-match": "*"})
@@ -86,27 +84,27 @@ class Buckets:
     async def _take(self, bucket: str, record: bytes) -> None:
         """Store the record of a new bucket; raises ServiceError if the name is taken."""
         response, answer = await self._store.read("HEAD", bucket)
-        if response.status != _MISSING:
-            if response.status != _FORBIDDEN:  # the bucket of another owner, in a store that has several
+        if response.status != HTTPStatus.NOT_FOUND:
+            if response.status != HTTPStatus.FORBIDDEN:  # another user's bucket, in a shared object store
                 require_success(response, answer)
             raise ServiceError("BucketAlreadyExists", "The requested bucket name is not available.")
         if not await self._records.add(bucket, record):
-            raise ServiceError("OperationAborted", "Another request makes this bucket. Try again.")
+            raise ServiceError("OperationAborted", "Another request is creating this bucket. Try again.")
 
     async def _is_missing(self, bucket: str) -> bool:
         response, _ = await self._store.read("HEAD", bucket)
-        return response.status == _MISSING
+        return response.status == HTTPStatus.NOT_FOUND
 
     async def _give_up(self, account: AccountId, bucket: str) -> None:
-        """Forget whose a bucket is that the object store does not have."""
+        """Delete the ownership records of a bucket that does not exist in the object store."""
         await self._store.read("DELETE", _owned(account, bucket))
         await self._records.remove(bucket)
 
     async def delete(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
         """Delete an empty bucket, with its amendments and unfinished uploads.
 
-        Raises ServiceError BucketNotEmpty while it has versions of deleted objects, which could be restored: not every
-        object store counts these.
+        Raises ServiceError BucketNotEmpty while the bucket has versions of deleted objects, which could still be
+        restored. Not every object store checks for those.
         """
         bucket = received.parsed.target.bucket
         verdict = (await self._customers.permit(received)).request
@@ -117,7 +115,7 @@ class Buckets:
         with suppress(ServiceError):  # the sweep finds their records later
             uploads = await list_upload_digests(self._store, bucket)
         response, answer = await self._store.read("DELETE", bucket)
-        if response.status != _MISSING:  # the first attempt may have ended halfway
+        if response.status != HTTPStatus.NOT_FOUND:  # the first attempt may have ended halfway
             require_success(response, answer)
         if not await self._is_missing(bucket):  # one wrong response must not cost the amendments of live objects
             raise unavailable()
@@ -125,11 +123,11 @@ class Buckets:
         for digest in uploads:
             await delete_upload_records(self._store, digest)
         await self._give_up(verdict.account, bucket)
-        return Response(status=_NO_CONTENT)
+        return Response(status=HTTPStatus.NO_CONTENT)
 
     async def _has_versions(self, bucket: str) -> bool:
         response, answer = await self._store.read("GET", bucket, "versions&max-keys=1")
-        if response.status in (_MISSING, _NOT_IMPLEMENTED):  # the bucket is gone, or the store keeps no versions
+        if response.status in (HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED):  # no bucket, or no versioning
             return False
         require_success(response, answer)
         return any(name_of(entry) in ("Version", "DeleteMarker") for entry in parse_document(answer))
@@ -157,7 +155,7 @@ class Buckets:
         return xml_answer(document("ListAllMyBucketsResult", members))
 
     async def head(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
-        """Say that the bucket exists and may be listed."""
+        """Serve HeadBucket: confirm that the bucket exists and that the caller may list it."""
         verdict = (await self._customers.permit(received)).request
         return Response(headers={"x-amz-bucket-region": verdict.region})
 
@@ -168,13 +166,13 @@ class Buckets:
         return xml_answer(document("LocationConstraint", shown))
 
     async def show(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
-        """Return a part of a bucket's record: its policy or its default encryption."""
+        """Return the bucket policy or the default encryption, both of which are in the bucket record."""
         content = (await self._customers.permit(received)).request.content
         is_policy = received.parsed.operation.name == "GetBucketPolicy"
         return Response(text=content, content_type="application/json" if is_policy else XML)
 
     async def change(self, received: ReceivedRequest, http: BaseRequest) -> Response:
-        """Change a bucket's record."""
+        """Set or delete the bucket policy or the default encryption in the bucket record."""
         body = await Body(http, received.parsed.headers).read(_CONFIGURATION)
         bucket = received.parsed.target.bucket
         record, etag = await self._records.current(bucket)
@@ -183,7 +181,7 @@ class Buckets:
         return Response(status=_status(received))
 
     async def relay(self, received: ReceivedRequest, http: BaseRequest) -> Response:
-        """Have the object store do what concerns it alone: bucket's configuration, and locks of objects."""
+        """Forward a request that only the object store handles, such as versioning or reading an object's lock."""
         body = await Body(http, received.parsed.headers).read(_CONFIGURATION)
         await self._customers.permit(received)
         query = "&".join(
@@ -205,11 +203,11 @@ class Buckets:
 
 
 def _status(received: ReceivedRequest) -> int:
-    """Return the status that Amazon S3 answers with, which object stores do not agree on."""
+    """Return the status that Amazon S3 uses for this operation. Object stores disagree about it."""
     name = received.parsed.operation.name
-    return _NO_CONTENT if name.startswith("Delete") or name in _WITHOUT_CONTENT else 200
+    return HTTPStatus.NO_CONTENT if name.startswith("Delete") or name in _WITHOUT_CONTENT else HTTPStatus.OK
 
 
 def _owned(account: AccountId, bucket: str) -> str:
-    """Return the name of the object by which the buckets of an account are found."""
+    """Return the path of the index record through which ListBuckets finds this bucket of an account."""
     return f"{SYSTEM_BUCKET}/accounts/{account}/{bucket}"

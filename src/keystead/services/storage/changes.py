@@ -1,12 +1,13 @@
-"""Changes what describes or opens a stored object, but not its content: tags, metadata, data key.
+"""Changes an object's tags, metadata or encrypted data key, but never its content.
 
-None of this ever touches the object in the object store, where it could undo what another client writes
+The changes go into an amendment. Modifying the stored object itself could undo another client's concurrent write
 (``spec/storage-service.md``, section 6).
 """
 
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from typing import Final, TypeAlias
+from http import HTTPStatus
+from typing import TypeAlias
 
 from aiohttp.web import BaseRequest, Response
 from msgspec.structs import replace
@@ -36,11 +37,10 @@ from keystead.services.storage.stored_objects import (
 )
 
 Find: TypeAlias = Callable[[], Awaitable[Found]]
-_NO_CONTENT: Final = 204
 
 
 class Changes:
-    """Serves requests that change objects without their content. Owned by one event loop."""
+    """Serves RewrapObject and the tagging operations. Owned by one event loop."""
 
     def __init__(
         self, store: ObjectStore, customers: Customers, stored: StoredObjects, amendments: Amendments, clock: Clock
@@ -52,7 +52,7 @@ class Changes:
         self._clock = clock
 
     async def rewrap(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
-        """Encrypt the data key of an object again: for another key, or under the newest material of the same one."""
+        """Re-encrypt an object's data key under another KMS key, or under the newest material of the same key."""
         target = received.parsed.target
 
         async def rewrapped(found: Found) -> Amendment:
@@ -69,7 +69,7 @@ class Changes:
             await self._customers.permit(received)
             raise ServiceError("InvalidRequest", "Finish the upgrade of the service first: keystead upgrade finish")
         amended = await self.amend(target, lambda: self._stored.find_permitted(received, target, {}), rewrapped)
-        return Response(status=_NO_CONTENT, headers=encryption_headers(amended.data_keys[0].key_arn))
+        return Response(status=HTTPStatus.NO_CONTENT, headers=encryption_headers(amended.data_keys[0].key_arn))
 
     async def get_tagging(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
         """Return the tags of an object."""
@@ -88,7 +88,7 @@ class Changes:
     async def delete_tagging(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
         """Remove the tags of an object."""
         await self._replace_tags(received, {})
-        return Response(status=_NO_CONTENT)
+        return Response(status=HTTPStatus.NO_CONTENT)
 
     async def _replace_tags(self, received: ReceivedRequest, tags: dict[str, str]) -> None:
         await self._customers.permit(received)
@@ -103,7 +103,7 @@ class Changes:
             await self._replace_first_tags(target, tags)
 
     async def _replace_first_tags(self, name: ObjectName, tags: Mapping[str, str]) -> None:
-        """Replace tags where version 0.2.0 looks for them, whose processes may still run."""
+        """Replace the tags in the object store itself, where services of version 0.2.0 read them."""
         found = await self._stored.find(name, {})
         found.response.close()
         kept = {TAG: found.data_key.encode()} if found.state.data_keys else {}
@@ -111,10 +111,10 @@ class Changes:
         require_success(*await self._store.read("PUT", place(name), version_query(name, "tagging"), {}, document))
 
     async def amend(self, name: ObjectName, find: Find, change: Callable[[Found], Awaitable[Amendment]]) -> Amendment:
-        """Store what ``change`` makes of the present state of an object, and return it.
+        """Apply ``change`` to an object's current state, then store and return the new amendment.
 
-        Begins again if another request changes it meanwhile. If one replaces the object, the amendment is of no effect,
-        as if it had come first.
+        Retries if another request amends the object concurrently. If another request replaces the object, the amendment
+        has no effect, as if it had been written first.
         """
         await self._amendments.announce(name.bucket)
 
@@ -142,7 +142,7 @@ class Changes:
             raise
 
     async def clean_up(self, name: ObjectName) -> None:
-        """Delete the amendments of deleted or replaced objects with this key. The sweep makes up for failures."""
+        """Delete the amendments of deleted or replaced objects with this key. After a failure, the sweep does it."""
         scope = ObjectName(name.bucket, name.key)
         with suppress(ServiceError):
             await self._amendments.delete(await find_orphans(self._store, scope, await self._amendments.list(scope)))

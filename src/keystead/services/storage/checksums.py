@@ -1,4 +1,4 @@
-"""Checksums of content: those that clients send with it, and those of a whole upload, which follow from its parts'."""
+"""Computes content checksums, and derives the checksum of a multipart object from those of its parts."""
 
 import hashlib
 from base64 import b64decode, b64encode
@@ -11,9 +11,8 @@ from awscrt import checksums
 from keystead.errors import ServiceError
 
 CHECKSUM: Final = "x-amz-checksum-"
-"""Beginning of the headers with checksums."""
 _OTHERS: Final = ("type", "algorithm", "mode")
-"""Ends of headers that begin so, and have none."""
+"""Headers with the checksum prefix and one of these suffixes contain no checksum."""
 
 
 class Digest(Protocol):
@@ -53,11 +52,11 @@ _COMBINE: Final[Mapping[str, Callable[[int, int, int], int]]] = {
     "crc32c": checksums.combine_crc32c,
     "crc64nvme": checksums.combine_crc64nvme,
 }
-"""Functions that return the checksum of two pieces of data from those of each, and the size of the second."""
+"""Each returns the CRC of two concatenated blocks, given both CRCs and the size of the second block."""
 
 
 def digest_for(algorithm: str) -> Digest:
-    """Return what computes a checksum; raises ServiceError for an unknown algorithm."""
+    """Return a new digest for a checksum algorithm; raises ServiceError if the algorithm is unknown."""
     make = _ALGORITHMS.get(algorithm)
     if make is None:
         raise ServiceError("InvalidRequest", f"Checksum algorithm provided is unsupported: {algorithm}")
@@ -71,7 +70,10 @@ def given_checksums(headers: Mapping[str, str]) -> dict[str, str]:
 
 
 def require_possible(expected: Mapping[str, tuple[Digest, str]]) -> None:
-    """Raise ServiceError for a header whose value no content has: InvalidDigest for an MD5, else InvalidRequest."""
+    """Raise ServiceError for a checksum that is not Base64 of the right length.
+
+    The code is InvalidDigest for Content-MD5, and InvalidRequest otherwise.
+    """
     for name, (digest, value) in expected.items():
         try:
             is_possible = len(b64decode(value, validate=True)) == len(digest.digest())
@@ -83,13 +85,13 @@ def require_possible(expected: Mapping[str, tuple[Digest, str]]) -> None:
 
 
 class PartChecksums:
-    """Computes those checksums of a part from which the ones of the whole object follow."""
+    """Computes the CRCs of a part, from which the CRCs of the whole object can be derived."""
 
     def __init__(self) -> None:
         self._digests = {algorithm: digest_for(algorithm) for algorithm in _COMBINE}
 
     async def passing(self, content: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
-        """Yield the content as it comes."""
+        """Yield the content unchanged, and add it to the checksums."""
         async for piece in content:
             for digest in self._digests.values():
                 digest.update(piece)
@@ -101,14 +103,14 @@ class PartChecksums:
 
 
 def shown(checksum: bytes) -> str:
-    """Return a checksum as clients write it."""
+    """Return a checksum in Base64, as clients send it."""
     return b64encode(checksum).decode()
 
 
 def is_of_whole(value: str, algorithm: str, parts: Sequence[tuple[bytes, int]]) -> bool:
-    """Whether a checksum is that of an object with these parts, each given by its own checksum and its size.
+    """Whether a checksum matches an object whose parts have these checksums and sizes.
 
-    It may be of the content, or of the checksums of the parts with their number behind it.
+    Both types are accepted: the full-object checksum, and the composite checksum followed by the part count.
     """
     composite = digest_for(algorithm)
     composite.update(b"".join([checksum for checksum, _ in parts]))

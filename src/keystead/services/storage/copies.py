@@ -1,7 +1,7 @@
 """Serves CopyObject.
 
-The ciphertext passes through the service, from a GetObject into a PutObject. The stores' own CopyObject is not used:
-they give a copy the locks of its source, ignore its conditions, or choose the wrong version.
+The ciphertext passes through the service, from a GetObject into a PutObject. The stores' own CopyObject is not used,
+because they copy the source's locks, ignore conditions, or choose the wrong version.
 """
 
 from collections.abc import AsyncIterator, Mapping
@@ -42,14 +42,14 @@ from keystead.services.storage.writes import WRITE_CONDITIONS, honours_condition
 
 
 class _SourceIsKept(Exception):
-    """The source of a copy onto itself is a version that the copy does not replace."""
+    """The source of a self-copy is a version that the copy retains instead of replacing."""
 
 
 class Copies(ObjectHandlerBase):
-    """Copies objects. Owned by one event loop."""
+    """Serves CopyObject. Owned by one event loop."""
 
     async def copy(self, received: ReceivedRequest, http: BaseRequest) -> Response:
-        """Copy an object, or amend one whose copy would replace it."""
+        """Copy an object. If the copy would replace its own source, write an amendment instead."""
         if _changes_nothing(received.parsed):
             raise ServiceError(
                 "InvalidRequest",
@@ -57,7 +57,7 @@ class Copies(ObjectHandlerBase):
                 "object's metadata, storage class, website redirect location or encryption attributes.",
             )
         replaces_source = await self._replaces_current_version(received.parsed)
-        # Only a write lets the store judge these headers: Ceph ignores If-None-Match: * in a HEAD request.
+        # Only a write lets the store evaluate these headers: Ceph ignores If-None-Match: * in a HEAD request.
         needs_write = _locks(received.parsed.headers) or "if-none-match" in received.parsed.headers
         if replaces_source and not needs_write and await self._amendments.are_permitted():
             # Lifecycle rules see new tags only on a new object.
@@ -77,7 +77,7 @@ class Copies(ObjectHandlerBase):
         return current.status == HTTPStatus.OK and _is_null_version(current)
 
     async def _amend(self, received: ReceivedRequest) -> Response:
-        """Change description, tags and key of an object as its copy would have them."""
+        """Give the source the metadata, tags and KMS key that its copy would have."""
         parsed = received.parsed
         last: list[Found] = []
 
@@ -119,7 +119,7 @@ class Copies(ObjectHandlerBase):
         return _copy_result(response.headers.get("ETag", ""), response.headers["Date"], shown)
 
     async def _copy_state(self, received: ReceivedRequest, found: Found) -> Amendment:
-        """Return the state that the copy of an object has."""
+        """Return the data key, tags and metadata that the copy will have."""
         headers = received.parsed.headers
         keeps_tags = headers.get(f"{TAGGING}-directive", "COPY").upper() != "REPLACE"
         keeps = headers.get(DIRECTIVE, "COPY").upper() != "REPLACE"
@@ -144,12 +144,15 @@ class Copies(ObjectHandlerBase):
 
 
 def _stored_headers(state: Amendment) -> dict[str, str]:
-    """Return the headers that give a new object this state; raises ServiceError if it could not be read with them."""
+    """Return the headers that store a new object with this state.
+
+    Raises ServiceError if one of them would make the object unreadable.
+    """
     described = state.description or {}
     for name in described:
         if not is_kept_by_stores(name):
             raise ServiceError(
-                "InvalidRequest", f"The source has the header {name}, which no copy can keep. Replace its metadata."
+                "InvalidRequest", f"The source has the header {name}, which a copy cannot keep. Replace its metadata."
             )
     headers = {name: value.encode().decode("latin-1") for name, value in described.items()}
     headers[METADATA] = Original(state.data_keys[0], state.seal, empty_metadata(described)).encode()
@@ -178,7 +181,7 @@ def _locks(headers: Mapping[str, str]) -> dict[str, str]:
 
 
 def _changes_nothing(request: ObjectRequest) -> bool:
-    """Whether a request copies an object onto itself as it is."""
+    """Whether a request copies an object onto itself without changing anything."""
     headers = request.headers
     return (
         request.source == request.target

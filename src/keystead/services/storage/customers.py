@@ -1,4 +1,4 @@
-"""Obtains what a client's request may do: the verdict of the authentication service, and data keys from the modules."""
+"""Has the authentication service authorize a request, and obtains its data keys from the security modules."""
 
 import asyncio
 from collections import defaultdict
@@ -24,37 +24,37 @@ _UNKNOWN_MATERIAL: Final = "InvalidCiphertextException"
 
 
 class ReceivedRequest(msgspec.Struct, frozen=True, gc=False):
-    """A client's request, which nobody has authenticated yet."""
+    """A client's request that has been parsed but not authenticated."""
 
     parsed: ObjectRequest
     signed: StorageRequest
     sharing: Mapping[str, str] = {}
-    """Headers that let a web page of another origin read the answer."""
+    """Headers that let a web page of another origin read the response."""
 
 
 class AuthenticationService(Protocol):
-    """The authentication service."""
+    """The part of the authentication service that the storage service calls."""
 
     def authorize(self, request: StorageRequest) -> Awaitable[Permitted]:
-        """Return the verdict; raises ServiceError, PeerUnavailable."""
+        """Authorize a request and return its proofs; raises ServiceError, PeerUnavailable."""
 
 
 class KeyService(Protocol):
-    """The security modules."""
+    """Executes KMS requests on the security modules."""
 
     async def execute(self, request: ProvenKeyRequest, voucher: bytes, region: Region) -> bytes:
-        """Return the body of the answer to a request to AWS KMS; raises ServiceError, PeerUnavailable."""
+        """Return the response body of a KMS request; raises ServiceError, PeerUnavailable."""
 
 
 class DataKey(msgspec.Struct, frozen=True, gc=False):
-    """A data key. The caller wipes its secret."""
+    """A data key in plaintext and in encrypted form. The caller wipes the plaintext."""
 
     secret: Secret
     stored: StoredDataKey
 
 
 class _Answer(msgspec.Struct, frozen=True, gc=False):
-    """Members of the answers of GenerateDataKey, Decrypt and ReEncrypt."""
+    """The fields used from the responses of GenerateDataKey, Decrypt and ReEncrypt."""
 
     key_id: str = msgspec.field(name="KeyId")
     plaintext: bytes = msgspec.field(name="Plaintext", default=b"")
@@ -65,19 +65,19 @@ _answers: Final = msgspec.json.Decoder(_Answer)
 
 
 class Customers:
-    """Asks for each request anew, and keeps no right. Owned by one event loop."""
+    """Authorizes requests and obtains their data keys, without caching either. Owned by one event loop."""
 
     def __init__(self, authorization: AuthenticationService, keys: KeyService, records: BucketRecords) -> None:
         self._authorization = authorization
         self._keys = keys
         self._records = records
         self._making: defaultdict[AccountId, asyncio.Lock] = defaultdict(asyncio.Lock)
-        """Held while the default key of an account is made."""
+        """By account; held while the account's default key is created."""
 
     async def permit(self, received: ReceivedRequest, **found: Any) -> Permitted:  # noqa: ANN401 - fields of StorageRequest
-        """Return the verdict on a request, given what else was found for it in the object store.
+        """Authorize a request. ``extra_fields`` add what was read from its body or from the object store.
 
-        Raises ServiceError with the code of Amazon S3, PeerUnavailable.
+        Raises ServiceError with Amazon S3's error code, or PeerUnavailable.
         """
         target, source = received.parsed.target, received.parsed.source
         record = await self._records.sealed(target.bucket) if target.bucket else b""
@@ -91,9 +91,10 @@ class Customers:
         return DataKey(Secret.from_result(answer.plaintext), _stored(answer, has_parts=has_parts))
 
     async def data_keys(self, received: ReceivedRequest, *stored: Sequence[StoredDataKey]) -> list[Secret]:
-        """Return the data keys that the request uses, which the caller wipes; raises as ``permit`` does.
+        """Return the plaintext data keys that the request uses; the caller wipes them. Raises as ``permit`` does.
 
-        For each object, ``stored`` has the data key of now and those to try if the modules lack its key material.
+        For each object, ``stored`` has the current encrypted data key, followed by fallbacks to try if the modules lack
+        its key material.
         """
         return await _newest_known(stored, lambda chosen: self._decrypted(received, chosen))
 
@@ -111,7 +112,7 @@ class Customers:
         return secrets
 
     async def verify_chunks(self, received: ReceivedRequest, chunks: SignedChunks) -> None:
-        """Verify signatures of the request's body; raises as ``permit`` does."""
+        """Verify chunk signatures of the request's body; raises as ``permit`` does."""
         await self.permit(received, chunks=chunks)
 
     async def encrypted_again(
@@ -122,9 +123,9 @@ class Customers:
         copies_tags: bool = False,
         opens: bool = False,
     ) -> DataKey:
-        """Return the data key, encrypted for the object that the request makes; raises as ``permit`` does.
+        """Re-encrypt a data key for the object that the request creates; raises as ``permit`` does.
 
-        ``stored`` is as in ``data_keys``. The secret is blank unless the request ``opens`` the data key.
+        ``stored`` is as in ``decrypt_data_keys``. The plaintext is blank unless ``needs_plaintext`` is set.
         """
 
         async def encrypt(chosen: tuple[StoredDataKey, ...]) -> DataKey:
@@ -139,7 +140,10 @@ class Customers:
         received: ReceivedRequest,
         **found: Any,  # noqa: ANN401 - as above
     ) -> tuple[_Answer, Permitted]:
-        """Return the answer to the first key request, and the verdict. If the default key is missing, make it first."""
+        """Execute the first key request, creating the default key if it is missing.
+
+        Returns the KMS response and the authorization result.
+        """
         try:
             permitted = await self.permit(received, **found)
             return await self._answer(permitted), permitted
@@ -155,7 +159,7 @@ class Customers:
         return _answers.decode(await self._keys.execute(request, permitted.voucher, permitted.request.region))
 
     async def _make_default_key(self, received: ReceivedRequest) -> None:
-        """Make the default key of the bucket's owner; somebody else may do so at the same time."""
+        """Create the default key of the bucket's owner. Another service may do so concurrently."""
         permitted = await self.permit(received, needs_default_key=True)
         (request,) = permitted.request.key_requests
         async with self._making[request.account]:
@@ -165,7 +169,10 @@ class Customers:
 async def _newest_known(
     stored: Sequence[Sequence[StoredDataKey]], use: Callable[[tuple[StoredDataKey, ...]], Awaitable[T]]
 ) -> T:
-    """Use the newest data keys whose key material the modules have: a restored backup may lack what came later."""
+    """Call ``use`` with the newest data keys that the modules can decrypt.
+
+    After a restore from a backup, the modules may lack newer key material.
+    """
     oldest = max(map(len, stored)) - 1
     for age in range(oldest):
         try:
@@ -179,5 +186,5 @@ async def _newest_known(
 def _stored(answer: _Answer, *, has_parts: bool) -> StoredDataKey:
     arn = parse_arn(answer.key_id)
     if arn is None:
-        raise FormatError("a security module answered without the ARN of a key")
+        raise FormatError("the security module's response does not contain a key ARN")
     return StoredDataKey(1, has_parts, arn.region, arn.account, answer.ciphertext)

@@ -1,4 +1,4 @@
-"""Deletes objects and versions in the object store, or refuses where the store would do something else."""
+"""Deletes objects and versions, and rejects deletions that the object store would perform incorrectly."""
 
 from base64 import b64encode
 from collections import defaultdict
@@ -38,29 +38,29 @@ class Deletion(msgspec.Struct, frozen=True, gc=False):
 
 
 class _Plan(msgspec.Struct):
-    """What to send to the object store for the deletions of one request."""
+    """The deletions of one request, split into those to send to the object store and those rejected."""
 
     accepted: list[Deletion] = []
     refused: list[tuple[ObjectName, ServiceError]] = []
     stacks: dict[str, VersionStack] = {}
-    """By key; only of SeaweedFS, and only in a bucket with versions."""
+    """The versions of each key. Only filled for SeaweedFS, and only in a versioned bucket."""
 
 
 def parse_deletions(bucket: str, body: bytes) -> tuple[list[Deletion], bool]:
-    """Return what DeleteObjects lists, and whether it asks for a quiet result; raises ServiceError.
+    """Return the objects that a DeleteObjects body lists, and whether it is quiet; raises ServiceError.
 
-    The object store gets a list that is written anew from these: it could understand a repeated or nested element in
-    another way, and delete what nobody permitted.
+    The object store receives a body rebuilt from this result. It might interpret a repeated or nested element
+    differently, and delete an object that was not authorized.
     """
     root = parse_document(body)
     elements = root.findall("{*}Object")
     if not 0 < len(elements) <= MOST_DELETED:
-        raise ServiceError("MalformedXML", f"The list has to name 1 to {MOST_DELETED} objects.")
+        raise ServiceError("MalformedXML", f"The request must list 1 to {MOST_DELETED} objects.")
     deletions = []
     for element in elements:
         members = {name_of(member): member.text or "" for member in element}
         if not members.get("Key") or members.keys() - _MEMBERS or len(list(element.iter())) != 1 + len(members):
-            raise ServiceError("MalformedXML", "Each object has one Key, and at most one VersionId and one ETag.")
+            raise ServiceError("MalformedXML", "Each object must have one Key, and at most one VersionId and one ETag.")
         name = ObjectName(bucket, members["Key"], members.get("VersionId", ""))
         stored_name(name.key)  # raises for a key that is too long
         deletions.append(Deletion(name, stored_etags("if-match", members.get("ETag", ""))))
@@ -125,7 +125,7 @@ async def _make_plan(store: ObjectStore, deletions: Sequence[Deletion]) -> _Plan
         name, stack = deletion.name, plan.stacks.get(deletion.name.key, _EMPTY_STACK)
         try:
             if deletion.etag and store.product is StoreProduct.CEPH:
-                raise ServiceError("NotImplemented", "The object store (Ceph) ignores the condition of a deletion.")
+                raise ServiceError("NotImplemented", "The object store (Ceph) ignores conditions on deletions.")
             stack.check_deletion(name.version, version_ids[name.key])
             is_suspended = versioning == "Suspended" and not name.version
             plan.accepted.append(_avoid_null_marker(deletion, stack) if is_suspended else deletion)
@@ -135,7 +135,7 @@ async def _make_plan(store: ObjectStore, deletions: Sequence[Deletion]) -> _Plan
 
 
 def _avoid_null_marker(deletion: Deletion, stack: VersionStack) -> Deletion:
-    """Return what removes an object while versioning is suspended, without a new delete marker ``null``."""
+    """Return a deletion that removes an object while versioning is suspended, without a delete marker ``null``."""
     if deletion.etag and not stack.is_null_current and not stack.needs_delete_marker:
         raise ServiceError("PreconditionFailed", "At least one of the pre-conditions you specified did not hold")
     if stack.has_null_marker:
@@ -154,7 +154,7 @@ async def _finish(store: ObjectStore, plan: _Plan) -> None:
 async def _send_list(
     store: ObjectStore, deletions: Sequence[Deletion], headers: Mapping[str, str], *, is_quiet: bool
 ) -> Element:
-    """Send DeleteObjects, and return its result with the keys that clients know."""
+    """Send DeleteObjects, and return its result with the keys decoded for clients."""
     body = format_deletions(deletions, is_quiet=is_quiet)
     digest = {"content-md5": b64encode(md5(body, usedforsecurity=False).digest()).decode()}
     response, content = await store.read("POST", deletions[0].name.bucket, "delete", {**headers, **digest}, body)
@@ -166,7 +166,7 @@ async def _send_list(
 
 
 def _as_headers(name: ObjectName, result: Element) -> dict[str, str]:
-    """Return the result of DeleteObjects for one version as DeleteObject has it; raises ServiceError."""
+    """Convert the DeleteObjects result of one version to DeleteObject's headers; raises ServiceError."""
     if (code := result.findtext("{*}Error/{*}Code")) is not None:
         known = code if code in ("AccessDenied", "PreconditionFailed") else "InternalError"
         raise ServiceError(known, result.findtext("{*}Error/{*}Message"))

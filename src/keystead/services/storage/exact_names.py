@@ -1,7 +1,8 @@
-"""Finds out names that the object store could not write into a listing.
+"""Recovers object names whose control characters the object store replaced in a listing.
 
-XML lacks most control characters. SeaweedFS encodes names in lists of objects, as Amazon S3 does in all lists, but in
-those of versions and uploads it writes U+FFFD for each of these characters. It does compare prefixes exactly.
+XML cannot contain most control characters. Amazon S3 URL-encodes names in all listings. SeaweedFS does so only in
+listings of objects; in listings of versions and uploads it writes U+FFFD for each such character. It does compare
+prefixes exactly, so prefix queries reveal the real name.
 """
 
 from collections.abc import Awaitable, Callable
@@ -12,27 +13,27 @@ from keystead.errors import ServiceError
 
 _REPLACEMENT: Final = "\ufffd"
 _REPLACED: Final = sorted({*NOT_IN_XML, _REPLACEMENT} - {"\0"})
-"""What it can stand for. SeaweedFS stores no name with NUL."""
+"""The characters that U+FFFD can stand for. SeaweedFS stores no name with NUL."""
 _MOST_QUESTIONS: Final = 2_000
-"""To the object store, for one page of a client. Half of them are enough for a name with 30 such characters."""
+"""Limit on object store queries for one client page. Half of it resolves a name with 30 control characters."""
 
 
 class ExactNames:
-    """Asks for the names of one page. A client cannot make it ask without end."""
+    """Resolves the names of one page, with a bounded number of queries."""
 
     def __init__(self) -> None:
         self._questions = 0
 
     @property
     def should_pause(self) -> bool:
-        """Whether the page had better end, because the questions that are left may not suffice for another name."""
+        """Whether the page should end, because the remaining queries may not be enough for another name."""
         return self._questions > _MOST_QUESTIONS // 2
 
     async def find(self, shown: str, begins_with: Callable[[str], Awaitable[bool]]) -> str:
-        """Return the name of an entry, or the one that is shown if no questions are left.
+        """Return the real name of an entry, or the listed name if the query limit is reached.
 
-        ``begins_with`` asks whether the object store lists the entry under a prefix. Raises ServiceError
-        ServiceUnavailable if it has been deleted meanwhile.
+        ``has_prefix`` queries whether the object store lists the entry under a prefix. Raises ServiceError
+        ServiceUnavailable if the entry has been deleted in the meantime.
         """
         name, *rest = shown.split(_REPLACEMENT)
         if not rest or self._questions >= _MOST_QUESTIONS or await self._first([shown], begins_with):
@@ -42,11 +43,11 @@ class ExactNames:
                 return shown
             name = await self._first([name + character + following for character in _REPLACED], begins_with)
             if not name:
-                raise ServiceError("ServiceUnavailable", "The bucket has changed while it was listed. Try again.")
+                raise ServiceError("ServiceUnavailable", "The bucket changed while it was being listed. Try again.")
         return name
 
     async def _first(self, prefixes: list[str], begins_with: Callable[[str], Awaitable[bool]]) -> str:
-        """Return the first prefix that the name has; empty if it has none."""
+        """Return the first of these prefixes that the name has, or an empty string."""
         for prefix in prefixes:
             self._questions += 1
             if await begins_with(prefix):

@@ -1,8 +1,9 @@
-"""Keeps lifecycle rules from acting on tags that an object no longer has.
+"""Prevents lifecycle rules from acting on tags that an object no longer has.
 
-The object store applies the rules, and only knows the tags that a version was stored with: later ones are in its
-amendment. So each rule must match both sets of tags or neither. A change of tags or of rules that would break this is
-refused. Each of the two checks again after its own write, so that one of them notices if they run at the same time.
+The object store applies the rules, and only knows the tags that a version was stored with: later tags are in its
+amendment. So each rule must match both sets of tags or neither, and a change of tags or rules that would break this is
+rejected. Both kinds of change check again after their own write, so that at least one of two concurrent changes detects
+the conflict.
 """
 
 from base64 import b64encode
@@ -29,7 +30,7 @@ _MAX_CHECKED_VERSIONS: Final = 100_000
 
 
 class LifecycleConflict(ServiceError):
-    """A lifecycle rule would act on other tags than those that clients see."""
+    """A lifecycle rule would act on different tags from those that clients see."""
 
     def __init__(self, tag_filter: TagFilter, key: str) -> None:
         super().__init__(

@@ -1,7 +1,7 @@
-"""Lists objects, versions and uploads, with their own names and the sizes of their plaintext.
+"""Lists objects, versions and uploads, with their decoded keys and plaintext sizes.
 
-The object store lists names in their stored form (``core.objects.names``), so common prefixes are found here.
-Object stores do not agree on the order of uploads and of versions, so these are sorted here, too.
+The object store lists encoded names (``core.objects.key_encoding``), so common prefixes are computed here. Object
+stores disagree about the order of uploads and versions, so those are also sorted here.
 """
 
 from base64 import b64decode, b64encode
@@ -26,20 +26,20 @@ from keystead.services.storage.store_products import StoreProduct
 from keystead.services.storage.stored_listings import MOST, OBJECTS, UPLOADS, VERSIONS, ListingKind, StoredListing
 
 _DIGITS: Final = 10
-"""Of an integer that clients may ask for, as in Amazon S3."""
+"""As in Amazon S3."""
 _KINDS: Final = {"ListObjects": OBJECTS, "ListObjectVersions": VERSIONS, "ListMultipartUploads": UPLOADS}
 
 
 class Page(msgspec.Struct):
-    """What a client asks for, and the entries that are found for it until the page is full."""
+    """The parameters of a client's listing request, and the entries collected for it so far."""
 
     prefix: str
     delimiter: str
     most: int
     after: str
-    """Key or common prefix that the page begins after."""
+    """The key or common prefix after which the page begins."""
     after_id: str = ""
-    """The version or upload of that key that it begins after."""
+    """The version ID or upload ID, within that key, after which the page begins."""
     entries: list[tuple[str, dict[str, str | int]]] = []
     prefixes: list[str] = []
     last: str = ""
@@ -48,14 +48,14 @@ class Page(msgspec.Struct):
     is_truncated: bool = False
 
     def common_prefix(self, key: str) -> str:
-        """Return the common prefix that stands for a key; empty if the key itself is listed."""
+        """Return the common prefix that a key is grouped under, or an empty string if the key itself is listed."""
         if not self.delimiter:
             return ""
         start, mark, _ = key[len(self.prefix) :].partition(self.delimiter)
         return f"{self.prefix}{start}{mark}" if mark else ""
 
     def add(self, entry: Element, key: str, identifier: str) -> bool:
-        """Add an entry, or the common prefix that stands for it; return False if there is no room for it."""
+        """Add an entry or its common prefix; return False if the page is full."""
         common = self.common_prefix(key)
         if common and common in (self.last, self.after):
             return True
@@ -72,7 +72,7 @@ class Page(msgspec.Struct):
 
 
 class Listings:
-    """Serves listings of buckets. Owned by one event loop."""
+    """Serves ListObjects, ListObjectVersions and ListMultipartUploads. Owned by one event loop."""
 
     def __init__(self, store: ObjectStore, customers: Customers) -> None:
         self._store = store
@@ -99,7 +99,7 @@ async def _fill(page: Page, listing: StoredListing) -> None:
     while listing.has_more:
         async for stored, entry in listing.page(stored_prefix(page.prefix), name, identifier):
             name, identifier = stored, entry.findtext("{*}VersionId", "")
-            with suppress(FormatError):  # somebody else put it there
+            with suppress(FormatError):  # not written by the storage service
                 if not page.add(entry, key_of(name), identifier):
                     return
             if listing.names.should_pause and page.last:
@@ -113,7 +113,7 @@ async def _fill_with_uploads(page: Page, listing: StoredListing) -> None:
     """Read all uploads, and fill the client's page in the order of their keys."""
     found: list[tuple[str, str, Element]] = []
     async for name, entry in listing.uploads(stored_prefix(page.prefix)):
-        with suppress(FormatError):  # somebody else put it there
+        with suppress(FormatError):  # not written by the storage service
             found.append((key_of(name), entry.findtext("{*}UploadId", ""), entry))
     for key, upload, entry in sorted(found, key=lambda one: one[:2]):
         is_listed = key <= page.after if not page.after_id else (key, upload) <= (page.after, page.after_id)
@@ -122,7 +122,7 @@ async def _fill_with_uploads(page: Page, listing: StoredListing) -> None:
 
 
 def page_size(asked: Mapping[str, str], name: str, most: int) -> int:
-    """Return how many entries a client asks for, at most this many; raises ServiceError InvalidArgument."""
+    """Return the requested page size, capped at ``maximum``; raises ServiceError InvalidArgument."""
     text = asked.get(name, str(most))
     if not (text.isascii() and text.isdecimal() and len(text) <= _DIGITS):
         raise ServiceError("InvalidArgument", f"Provided {name} not an integer or within integer range")
@@ -130,12 +130,15 @@ def page_size(asked: Mapping[str, str], name: str, most: int) -> int:
 
 
 def encode_token(last: str) -> str:
-    """Return what a client continues with behind this name."""
+    """Return the token with which a client continues a listing after this name."""
     return b64encode(last.encode(), altchars=b"-_").decode()
 
 
 def decode_token(asked: Mapping[str, str]) -> str:
-    """Return the name behind which a client continues, empty for none; raises ServiceError InvalidArgument."""
+    """Return the name in a request's continuation token, or an empty string if it has no token.
+
+    Raises ServiceError InvalidArgument.
+    """
     try:
         return b64decode(asked.get("continuation-token", ""), altchars=b"-_", validate=True).decode()
     except ValueError:
@@ -143,7 +146,7 @@ def decode_token(asked: Mapping[str, str]) -> str:
 
 
 def _page(kind: ListingKind, asked: Mapping[str, str]) -> Page:
-    """Return the empty page that a client asks for; raises ServiceError InvalidArgument."""
+    """Return an empty page with the parameters of a request; raises ServiceError InvalidArgument."""
     most = page_size(asked, kind.most, MOST)
     after = asked.get("marker" if kind is OBJECTS and "list-type" not in asked else kind.marker, "")
     after = decode_token(asked) or after
@@ -151,7 +154,7 @@ def _page(kind: ListingKind, asked: Mapping[str, str]) -> Page:
 
 
 def _shown(page: Page, kind: ListingKind, asked: Mapping[str, str], bucket: str) -> Iterator[tuple[str, Content]]:
-    """Yield the members of the client's document."""
+    """Yield the XML elements of the response."""
     is_url = asked.get("encoding-type") == "url"
     text: Callable[[str], str] = (lambda value: quote(value, "/-_.~*")) if is_url else str
 
@@ -178,7 +181,7 @@ def _shown(page: Page, kind: ListingKind, asked: Mapping[str, str], bucket: str)
 
 
 def _markers(page: Page, second: str, text: Callable[[str], str]) -> Iterator[tuple[str, Content]]:
-    """Yield where a page of versions or uploads begins, and where the next one does."""
+    """Yield the markers at which this page and the next page of versions or uploads begin."""
     yield "KeyMarker", text(page.after)
     yield second, page.after_id
     if page.is_truncated:
@@ -187,7 +190,7 @@ def _markers(page: Page, second: str, text: Callable[[str], str]) -> Iterator[tu
 
 
 def _tokens(page: Page, asked: Mapping[str, str], text: Callable[[str], str]) -> Iterator[tuple[str, Content]]:
-    """Yield the same for a page of ListObjectsV2."""
+    """Yield the key count and the pagination elements of ListObjectsV2."""
     yield "KeyCount", len(page.entries) + len(page.prefixes)
     if "continuation-token" in asked:
         yield "ContinuationToken", asked["continuation-token"]
@@ -198,9 +201,10 @@ def _tokens(page: Page, asked: Mapping[str, str], text: Callable[[str], str]) ->
 
 
 def _move_null_versions(entries: list[tuple[str, dict[str, str | int]]]) -> None:
-    """Move each version ``null`` in front of the older versions of its key: SeaweedFS lists it last.
+    """Move each version ``null`` in front of the older versions of its key, because SeaweedFS lists it last.
 
-    The others keep their order, which their times do not tell: SeaweedFS renews these when a lock changes.
+    Other versions keep their order. Their timestamps are unreliable, because SeaweedFS updates them when a lock
+    changes.
     """
 
     def is_newer(null: Mapping[str, str | int], other: Mapping[str, str | int]) -> bool:
@@ -222,7 +226,7 @@ def _marker_name(kind: ListingKind) -> str:
 
 
 def _members(entry: Element) -> dict[str, str | int]:
-    """Return the members of an entry but its key and owner, with the size of the plaintext."""
+    """Return an entry's fields except key and owner, with the client's ETag and the plaintext size."""
     members: dict[str, str | int] = {name_of(member): member.text or "" for member in entry if not len(member)}
     members.pop("Key", None)
     if "ETag" in members:

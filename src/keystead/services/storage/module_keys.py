@@ -1,4 +1,4 @@
-"""Has the modules execute the requests for keys that follow from clients' requests for objects."""
+"""Sends the KMS requests that object requests need to the security modules."""
 
 from collections.abc import Mapping
 
@@ -12,17 +12,17 @@ from keystead.services.storage.customers import KeyService
 
 
 class ModuleKeys(KeyService):
-    """The modules of all regions that this storage service serves."""
+    """Executes KMS requests in all regions that this storage service serves."""
 
     def __init__(self, admission: Admission, executions: Mapping[Region, Execution]) -> None:
         self._admission = admission
         self._executions = executions
 
     async def execute(self, request: ProvenKeyRequest, voucher: bytes, region: Region) -> bytes:
-        """Return the body of the answer; raises ServiceError, PeerUnavailable."""
+        """Return the response body of a KMS request; raises ServiceError, PeerUnavailable."""
         execution = self._executions.get(region)
         if execution is None:
-            raise PeerUnavailable("this storage service serves no domain of the region")
+            raise PeerUnavailable("this storage service is not configured for the requested region")
         authenticated = AuthenticatedRequest(request.proof, voucher, request.account, region)
         admitted = self._admission.admit(find_operation(request.action), request.body, authenticated)
         outcome = (await execution.execute(admitted)).outcome

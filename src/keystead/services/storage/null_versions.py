@@ -1,11 +1,11 @@
-"""Keeps SeaweedFS out of the states in which it shows the wrong version of an object.
+"""Keeps SeaweedFS out of the states in which it returns the wrong version of an object.
 
-SeaweedFS finds the current version by sorting the ids in the object's folder. The id ``null`` has no place in that
-order, which causes these faults (``docs/reference/object-stores.md``):
+SeaweedFS finds the current version by sorting the IDs in the object's versions directory. The ID ``null`` does not fit
+into that order, which causes these faults (``docs/reference/object-stores.md``):
 
-- A delete marker ``null`` hides everything that is written after it, and S3 requests for it do not delete it.
-- When the current version is deleted, it takes an older one with an id rather than the version ``null``.
-- DeleteObject of any version makes the newest one with an id current, even if the version ``null`` was current.
+- A delete marker ``null`` hides everything that is written after it, and S3 requests cannot delete it.
+- When the current version is deleted, an older version with an ID becomes current instead of the version ``null``.
+- DeleteObject of any version makes the newest one with an ID current, even if the version ``null`` was current.
 - While versioning is suspended, the condition of a PutObject must also hold for the version ``null``.
 """
 
@@ -39,13 +39,13 @@ class VersionStack(msgspec.Struct, frozen=True, gc=False):
     """The versions of one object in SeaweedFS."""
 
     folder: Sequence[StoredVersion] = ()
-    """Newest first."""
+    """The entries of the object's versions directory, newest first."""
     null_modified: datetime | None = None
     """When the version ``null`` was written, if there is one with content."""
 
     @property
     def has_null_marker(self) -> bool:
-        """Whether there is a delete marker ``null``, which earlier releases let SeaweedFS make."""
+        """Whether there is a delete marker ``null``, which earlier releases let SeaweedFS create."""
         return any(version.id == NULL_VERSION for version in self.folder)
 
     @property
@@ -89,7 +89,7 @@ def _refuse(action: str, remedy: str) -> ServiceError:
 
 
 def _sorts_oldest_first(version_id: str) -> bool:
-    """Whether an id begins with the time instead of its inverse. SeaweedFS makes such ids after a marker ``null``."""
+    """Whether an ID begins with its timestamp instead of the inverse, as IDs after a delete marker ``null`` do."""
     return version_id < "4"
 
 
@@ -103,7 +103,7 @@ async def read_stack(store: ObjectStore, name: ObjectName) -> VersionStack:
 
 
 async def finish_null_deletion(store: ObjectStore, name: ObjectName, stack: VersionStack) -> None:
-    """Do what SeaweedFS leaves undone when it is asked to delete the version ``null``."""
+    """Complete a deletion of the version ``null``, which SeaweedFS leaves unfinished."""
     if stack.has_null_marker:
         marker = f"{place(name)}{SEAWEEDFS_FOLDER_SUFFIX}/v_{NULL_VERSION}"
         require_success(*await store.read("DELETE", marker, _NULL_QUERY))
@@ -132,6 +132,6 @@ async def require_visible(store: ObjectStore, name: ObjectName, version_id: str)
 
 
 async def wait_after_suspending(store: ObjectStore) -> None:
-    """Return when each further write gets a later time than the versions so far, so that their order is known."""
+    """Wait until new writes get a later timestamp than all existing versions, so that their order is known."""
     if store.product is StoreProduct.SEAWEEDFS:
         await asyncio.sleep(_TIME_RESOLUTION_SECONDS)

@@ -1,4 +1,4 @@
-"""Puts retention periods and legal holds on versions, which the object store enforces."""
+"""Sets retention periods and legal holds on versions. The object store enforces them."""
 
 from http import HTTPStatus
 from typing import Final
@@ -43,13 +43,16 @@ class ObjectLocks(ObjectHandlerBase):
         return Response(headers=object_headers(response))
 
     async def _prepare_seaweedfs(self, found: Found) -> None:
-        """Save the description in an amendment: SeaweedFS drops the content type, without which the seal fails."""
+        """Save the object's metadata in an amendment, because SeaweedFS drops the content type when it locks.
+
+        Without the content type, the seal would not verify.
+        """
         name = found.name
         if name.version in ("", NULL_VERSION):
             response, _ = await self._store.read("GET", name.bucket, "object-lock")
             if response.status == HTTPStatus.NOT_FOUND:
                 raise ServiceError("InvalidRequest", "Bucket is missing Object Lock Configuration")
-            # It would lock a second entry for the version, in the object's folder, and leave the real one as it is.
+            # It would lock a second entry for the version, in the versions directory, and not the real one.
             raise ServiceError(
                 "NotImplemented",
                 "The object store (SeaweedFS) cannot lock the version null. Copy it onto its key, and lock the copy.",

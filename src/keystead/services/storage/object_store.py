@@ -1,7 +1,8 @@
-"""Client of the S3-compatible object store that keeps the encrypted objects."""
+"""Client of the S3-compatible object store that holds the encrypted objects."""
 
 import re
 from collections.abc import AsyncIterable, Callable, Mapping
+from http import HTTPStatus
 from typing import Final
 from urllib.parse import quote
 from xml.sax.saxutils import unescape
@@ -17,35 +18,26 @@ from keystead.primitives.digest import sha256
 from keystead.services.storage.store_products import StoreProduct, recognize_product
 
 _SILENCE: Final = 30.0
-"""Seconds in which the object store must go on sending or reading."""
 _CONNECTIONS: Final = 512
-"""Requests at the same time that last no longer than the object store takes."""
+"""Limit on concurrent requests whose duration depends only on the object store."""
 _BUFFER: Final = 128 * 1024
-"""Bytes from which on the object store has to wait for a slow client; there may be twice as many."""
+"""Above this size, a slow client causes backpressure on the object store. The buffer can reach twice the size."""
 _READING: Final = ("GET", "HEAD")
 _SAFE: Final = "/-_.~"
-_MISSING: Final = 404
-_CONFLICT: Final = 409
-_FAILED_CONDITION: Final = 412
-_REFUSED: Final = 300
-"""Redirections and errors."""
-_FAILED: Final = 500
-_NOT_IMPLEMENTED: Final = 501
-"""The only failure that lasts, so that clients must not try again."""
 _FIRST_REGION: Final = "us-east-1"
-"""Where Amazon S3 makes buckets whose request names no location."""
+"""The region in which Amazon S3 creates a bucket if the request has no location constraint."""
 _OWN_BUCKET: Final = "BucketAlreadyOwnedByYou"
 _ELEMENT: Final = {name: re.compile(rb"<%b>([^<]{1,500})</" % name.encode()) for name in ("Code", "Message")}
-_CODES: Final = {
-    304: "NotModified",
-    403: "AccessDenied",
-    404: "NoSuchKey",
-    405: "MethodNotAllowed",
-    409: "OperationAborted",
-    412: "PreconditionFailed",
-    501: "NotImplemented",
+_CODES: Final[Mapping[int, str]] = {
+    HTTPStatus.NOT_MODIFIED: "NotModified",
+    HTTPStatus.FORBIDDEN: "AccessDenied",
+    HTTPStatus.NOT_FOUND: "NoSuchKey",
+    HTTPStatus.METHOD_NOT_ALLOWED: "MethodNotAllowed",
+    HTTPStatus.CONFLICT: "OperationAborted",
+    HTTPStatus.PRECONDITION_FAILED: "PreconditionFailed",
+    HTTPStatus.NOT_IMPLEMENTED: "NotImplemented",
 }
-"""Codes of errors without a body, or with a code that is none of Amazon S3."""
+"""Fallback codes for errors that have no body, or a code that Amazon S3 does not use."""
 _LISTED: Final = """
 AccessDenied AccessForbidden BadDigest BadRequest BucketAlreadyExists BucketAlreadyOwnedByYou BucketNotEmpty
 ConditionalRequestConflict EntityTooLarge EntityTooSmall ExpiredToken IllegalVersioningConfigurationException
@@ -58,33 +50,36 @@ ObjectLockConfigurationNotFoundError OperationAborted PreconditionFailed QuotaEx
 RequestTimeout SignatureDoesNotMatch TooManyBuckets
 """
 _KNOWN: Final = frozenset(_LISTED.split())
-"""Codes that clients get. The metrics count each of them, so the object store must not make up others."""
+"""The codes that are passed on to clients. Each becomes a metric label, so the object store must not add others."""
 _OF_SERVICE: Final = frozenset(("ExpiredToken", "InvalidAccessKeyId", "RequestTimeTooSkewed", "SignatureDoesNotMatch"))
-"""Codes of errors about the storage service's own credentials and clock."""
+"""Errors caused by the storage service's own credentials or clock."""
 MAX_DOCUMENT: Final = 16 * 1024 * 1024
-"""Bytes of the longest answer that is read whole: a listing."""
+"""Limit for a response that is read into memory. The largest ones are listings."""
 
 
 class ObjectStore:
-    """Sends signed requests. Owned by one event loop."""
+    """Sends signed requests to the object store. Owned by one event loop."""
 
     product = StoreProduct.OTHER
-    """Known after the first response, and so once a request was authorized: that reads the record of its bucket."""
+    """Known after the first response, and so once any request is authorized, because that reads its bucket record."""
 
     def __init__(self, url: str, signer: Signer, clock: Clock, room: Callable[[], int] | None = None) -> None:
-        """``start`` in the loop before the first request. ``room`` tells the bytes that are left, if anybody knows."""
+        """Call ``start`` in the event loop before the first request.
+
+        ``get_free_bytes`` returns the store's remaining capacity, if that is known.
+        """
         self._room = room
         self._url = url.rstrip("/")
         self._host = URL(url).authority
         self._signer = signer
         self._clock = clock
         self._brief: aiohttp.ClientSession | None = None
-        """For requests that wait for nobody else."""
+        """For requests that never wait for a client."""
         self._lasting: aiohttp.ClientSession | None = None
-        """For those that go on as fast as a client sends or reads; ``Transfers`` limits their number."""
+        """For requests that run at the speed of a client; ``TransferLimiter`` limits their number."""
 
     async def start(self) -> None:
-        """Open the pools of connections."""
+        """Open the connection pools."""
         self._brief, self._lasting = self._open_pool(_CONNECTIONS), self._open_pool(0)
 
     def _open_pool(self, most: int) -> aiohttp.ClientSession:
@@ -105,9 +100,11 @@ class ObjectStore:
                 await pool.close()
 
     def require_room(self, size: int) -> None:
-        """Raise ServiceError QuotaExceeded unless so many bytes of a client's object can be stored."""
+        """Raise ServiceError QuotaExceeded unless the store has space for this many bytes."""
         if self._room is not None and size > self._room():
-            raise ServiceError("QuotaExceeded", "The disk of the object store is full. Delete objects, or enlarge it.")
+            raise ServiceError(
+                "QuotaExceeded", "The disk of the object store is full. Delete objects or enlarge the disk."
+            )
 
     async def send(
         self,
@@ -117,11 +114,11 @@ class ObjectStore:
         headers: Mapping[str, str] | None = None,
         body: bytes | AsyncIterable[bytes] = b"",
     ) -> aiohttp.ClientResponse:
-        """Return the response, whose body the caller reads or closes.
+        """Send a request and return the response, whose body the caller reads or closes.
 
-        ``name`` is the bucket, or bucket and object: ``BUCKET/KEY``. The characters of headers are bytes (Latin-1).
-        A body in pieces needs a content-length. Raises ServiceError: ServiceUnavailable if the object store does not
-        answer, InvalidArgument for headers that are not in UTF-8.
+        ``name`` is ``BUCKET`` or ``BUCKET/KEY``. Header values are bytes, decoded as Latin-1. A streamed body needs a
+        content-length header. Raises ServiceError: ServiceUnavailable if the object store does not respond,
+        InvalidArgument for headers that are not UTF-8.
         """
         return await self._send(self._brief if method == "HEAD" else self._lasting, method, name, query, headers, body)
 
@@ -143,17 +140,17 @@ class ObjectStore:
             given["content-length"] = str(len(body))  # type: ignore[arg-type]
         payload = sha256(body).hex() if isinstance(body, bytes) else UNSIGNED
         if "if-match" in given and method not in _READING:
-            given["if-match"] = given["if-match"].replace('"', "")  # some versions of Ceph know it only like this
+            given["if-match"] = given["if-match"].replace('"', "")  # some versions of Ceph reject the quotes
         signed = self._signer.signed(method, path.encode(), query.encode(), given, self._clock.now(), payload)
         try:
             signed = {name: value.encode("latin-1").decode() for name, value in signed.items()}
         except UnicodeDecodeError:
-            raise ServiceError("InvalidArgument", "Headers have to be in UTF-8.") from None
+            raise ServiceError("InvalidArgument", "Header values must be UTF-8.") from None
         url = URL(f"{self._url}{path}{'?' if query else ''}{query}", encoded=True)
         try:
             response = await pool.request(method, url, headers=signed, data=body or None, allow_redirects=False)
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
-            if isinstance(error.__cause__, ServiceError):  # of the body, which is the client's
+            if isinstance(error.__cause__, ServiceError):  # raised while reading the client's body
                 raise error.__cause__ from None
             raise unavailable() from None
         if self.product is StoreProduct.OTHER:
@@ -176,7 +173,7 @@ class ObjectStore:
     async def get(self, name: str) -> tuple[bytes, str]:
         """Return the content and the ETag of an object, both empty if there is none; raises as ``send`` does."""
         response, content = await self.read("GET", name)
-        if response.status == _MISSING:
+        if response.status == HTTPStatus.NOT_FOUND:
             return b"", ""
         require_success(response, content)
         return content, response.headers.get("ETag", "")
@@ -184,21 +181,21 @@ class ObjectStore:
     async def put(self, name: str, content: bytes, condition: Mapping[str, str] | None = None) -> bool:
         """Store an object; return False if the condition, ``if-match`` or ``if-none-match``, does not hold."""
         response, answer = await self.read("PUT", name, headers=condition, body=content)
-        if response.status in (_CONFLICT, _FAILED_CONDITION):
+        if response.status in (HTTPStatus.CONFLICT, HTTPStatus.PRECONDITION_FAILED):
             return False
         require_success(response, answer)
         return True
 
     async def make_bucket(self, name: str, headers: Mapping[str, str] | None = None) -> bool:
-        """Make a bucket; return False if the service has it already.
+        """Create a bucket; return False if the storage service already owns it.
 
-        Raises ServiceError BucketAlreadyExists if it is somebody else's: a store like Amazon S3 has one name only once,
-        and its owner could read or replace whatever is stored there.
+        Raises ServiceError BucketAlreadyExists if someone else owns it. In a store like Amazon S3, bucket names are
+        global, and that owner could read or replace anything stored there.
         """
         located = self._signer.region != _FIRST_REGION
         where = document("CreateBucketConfiguration", {"LocationConstraint": self._signer.region}) if located else b""
         response, answer = await self.read("PUT", name, "", headers, where)
-        if response.status != _CONFLICT:
+        if response.status != HTTPStatus.CONFLICT:
             require_success(response, answer)
             return True
         refused = StoreError(response.status, answer)
@@ -209,7 +206,7 @@ class ObjectStore:
         return False
 
     async def _owns(self, bucket: str) -> bool:
-        """Whether a bucket is among those of the service's user. Not every store says so when it refuses the name."""
+        """Whether the service's user owns a bucket. Not every store reveals that when it rejects the name."""
         token = ""
         while True:
             response, answer = await self.read("GET", "", f"prefix={quoted(bucket)}{token}")
@@ -225,22 +222,22 @@ class ObjectStore:
     async def require_written(
         self, name: str, condition: Mapping[str, str], response: aiohttp.ClientResponse, answer: bytes
     ) -> None:
-        """Raise as ``require_success`` does; NoSuchKey if there is no object that the condition could be about."""
-        if response.status == _FAILED_CONDITION and "if-match" in condition:
+        """Raise as ``require_success`` does, but NoSuchKey if ``If-Match`` failed because the object is missing."""
+        if response.status == HTTPStatus.PRECONDITION_FAILED and "if-match" in condition:
             now = await self.send("HEAD", name)
             now.close()
-            if now.status == _MISSING:
-                raise StoreError(_MISSING, b"")
+            if now.status == HTTPStatus.NOT_FOUND:
+                raise StoreError(HTTPStatus.NOT_FOUND, b"")
         require_success(response, answer)
 
 
 def quoted(name: str) -> str:
-    """Return a name as it is written in URLs."""
+    """URL-encode a name, leaving slashes as they are."""
     return quote(name, _SAFE)
 
 
 async def read_whole(response: aiohttp.ClientResponse) -> bytes:
-    """Return the body of a response; raises ServiceError ServiceUnavailable if it does not end."""
+    """Return the body of a response; raises ServiceError ServiceUnavailable if it is too large or breaks off."""
     body = bytearray()
     try:
         async for chunk in response.content.iter_any():
@@ -253,12 +250,12 @@ async def read_whole(response: aiohttp.ClientResponse) -> bytes:
 
 
 def unavailable() -> ServiceError:
-    """Return the error for an object store that is away, slow or broken. Clients try again."""
-    return ServiceError("ServiceUnavailable", "The object store does not answer. Try again.")
+    """Return the error for an object store that is unreachable, slow or broken. Clients retry it."""
+    return ServiceError("ServiceUnavailable", "The object store is unavailable. Try again.")
 
 
 class StoreError(ServiceError):
-    """An error of the object store that is about the client's request, so that the client gets it."""
+    """An error of the object store that the client's request caused, and that is passed on to the client."""
 
     def __init__(self, status: int, body: bytes, headers: Mapping[str, str] | None = None) -> None:
         found, message = (_ELEMENT[name].search(body) for name in ("Code", "Message"))
@@ -273,8 +270,9 @@ class StoreError(ServiceError):
 
 def require_success(response: aiohttp.ClientResponse, body: bytes = b"") -> None:
     """Raise StoreError, or ServiceError for a failure of the store itself, unless the request succeeded."""
-    if response.status >= _FAILED and response.status != _NOT_IMPLEMENTED:
+    # NotImplemented is the only permanent server error, so clients must not be told to retry it.
+    if response.status >= HTTPStatus.INTERNAL_SERVER_ERROR and response.status != HTTPStatus.NOT_IMPLEMENTED:
         raise unavailable()
-    if response.status >= _REFUSED:
+    if response.status >= HTTPStatus.MULTIPLE_CHOICES:
         error = StoreError(response.status, body, response.headers)
         raise unavailable() if error.code in _OF_SERVICE else error

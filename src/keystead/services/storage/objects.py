@@ -1,9 +1,10 @@
-"""Stores, reads and deletes objects."""
+"""Serves PutObject, GetObject, HeadObject, GetObjectAttributes and DeleteObject."""
 
 import re
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from functools import partial
+from http import HTTPStatus
 from typing import Final, TypeVar
 
 from aiohttp.web import BaseRequest, Response, StreamResponse
@@ -42,14 +43,12 @@ from keystead.services.storage.writes import WRITE_CONDITIONS, write_object
 
 T = TypeVar("T")
 LARGEST_UPLOAD: Final = 5 * 1024**3
-"""Bytes of an object or part that is stored at once, as in Amazon S3."""
+"""Maximum size of an object or part in a single request, as in Amazon S3."""
 _READ_IF: Final = ("if-match", "if-none-match", "if-modified-since", "if-unmodified-since")
 _DIGITS: Final = re.compile(r"[0-9]{1,40}")
-"""Of a range: ``int`` fails for thousands of them."""
+"""Bounded, because ``int`` fails on thousands of digits."""
 _PART: Final = "partNumber"
 _TAGS: Final = "x-amz-tagging-count"
-_NO_CONTENT: Final = 204
-_PARTIAL: Final = 206
 
 
 class Objects(ObjectHandlerBase):
@@ -76,7 +75,7 @@ class Objects(ObjectHandlerBase):
         return Response(headers={**object_headers(response), **encryption_headers(new.stored.key_arn)})
 
     async def head(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
-        """Describe an object, a range or a part of it."""
+        """Return the headers of an object, or of a range or part of it."""
         await self._customers.permit(received)
         return await self._read(received, lambda: self._head(received))
 
@@ -89,7 +88,7 @@ class Objects(ObjectHandlerBase):
         return answer
 
     async def attributes(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
-        """Tell what the client asks for of an object."""
+        """Serve GetObjectAttributes."""
         await self._customers.permit(received)
         return await until_undisturbed(lambda: self._attributes(received))
 
@@ -103,7 +102,10 @@ class Objects(ObjectHandlerBase):
         return xml_answer(told, selected(object_headers(found.response), ("Last-Modified", "x-amz-version-id")))
 
     async def _told_parts(self, received: ReceivedRequest, found: Found) -> Sequence[layout.Part]:
-        """Return the parts of an object that is not read, whose sizes are encrypted."""
+        """Return an object's parts without reading its content.
+
+        Their sizes are encrypted, so this needs the data key.
+        """
         keys = await self._customers.data_keys(received, found.data_keys)
         if not keys:  # an authentication service of version 0.2.0 grants none
             raise ServiceError("NotImplemented", "The sizes of parts are encrypted. Read a part instead.")
@@ -117,7 +119,7 @@ class Objects(ObjectHandlerBase):
             raise damaged() from None
 
     async def get(self, received: ReceivedRequest, http: BaseRequest) -> StreamResponse:
-        """Send an object, a range or a part of it."""
+        """Send an object, or a range or part of it."""
         with self._transfers.begin(http) as transfer:
             return await self._read(received, lambda: self._get(received, http, transfer))
 
@@ -158,7 +160,7 @@ class Objects(ObjectHandlerBase):
         answer: StreamResponse,
         read_parts: Callable[[], Awaitable[Sequence[layout.Part]]],
     ) -> tuple[int, int]:
-        """Return the bytes that the client asks for, up to behind the last, and name them in the answer."""
+        """Return the requested byte range with an exclusive end, and set the response's range headers."""
         number, headers = received.parsed.parameters.get(_PART), received.parsed.headers
         if number is None:
             wanted = byte_range(headers, found) if "range" in headers else None
@@ -172,7 +174,7 @@ class Objects(ObjectHandlerBase):
             wanted = part_range(number, sizes)
         if wanted is None:
             return 0, found.size
-        answer.set_status(_PARTIAL)
+        answer.set_status(HTTPStatus.PARTIAL_CONTENT)
         answer.headers["Content-Range"] = f"bytes {wanted[0]}-{wanted[1] - 1}/{found.size}"
         return wanted
 
@@ -183,11 +185,11 @@ class Objects(ObjectHandlerBase):
         deletion = Deletion(target, received.parsed.headers.get("if-match", ""))
         headers = await delete_one(self._store, deletion, selected(received.parsed.headers, (BYPASS,)))
         await self._changes.clean_up(target)
-        return Response(status=_NO_CONTENT, headers=headers)
+        return Response(status=HTTPStatus.NO_CONTENT, headers=headers)
 
 
 async def _padded(stream: AsyncIterable[bytes], size: int) -> AsyncIterator[bytes]:
-    """Yield a stream and as many zeros as make up the size."""
+    """Yield a stream, followed by zeros up to ``size`` bytes."""
     async for piece in stream:
         size -= len(piece)
         yield piece
@@ -198,12 +200,12 @@ async def _padded(stream: AsyncIterable[bytes], size: int) -> AsyncIterator[byte
 
 
 def selected(headers: Mapping[str, str], names: Iterable[str]) -> dict[str, str]:
-    """Return the headers with these names that the request has."""
+    """Return those of the headers that have one of these names."""
     return {name: headers[name] for name in names if name in headers}
 
 
 def part_range(number: str, sizes: Sequence[int]) -> tuple[int, int] | None:
-    """Return where a part is in an object with parts of these sizes; None if the object is empty.
+    """Return the byte range of a part, given the sizes of all parts; None if the object is empty.
 
     Raises ServiceError InvalidPartNumber if there is no such part.
     """
@@ -214,10 +216,10 @@ def part_range(number: str, sizes: Sequence[int]) -> tuple[int, int] | None:
 
 
 def byte_range(headers: Mapping[str, str], found: Found) -> tuple[int, int] | None:
-    """Return the range of the plaintext that is asked for, from the first byte up to behind the last.
+    """Return the plaintext range that the Range header requests, with an exclusive end.
 
-    None for the whole object: if the header is malformed or has several ranges, or if the object is not the one of
-    ``If-Range``. Raises ServiceError InvalidRange if the object has nothing there.
+    Returns None for the whole object: if the header is malformed or has several ranges, or if ``If-Range`` does not
+    match. Raises ServiceError InvalidRange if the range lies outside the object.
     """
     unit, _, text = headers["range"].partition("=")
     first, dash, last = text.strip().partition("-")
@@ -236,7 +238,7 @@ def byte_range(headers: Mapping[str, str], found: Found) -> tuple[int, int] | No
 
 
 def _headers(found: Found, received: ReceivedRequest) -> CIMultiDict[str]:
-    """Return the headers of an answer about an object."""
+    """Return the response headers of GetObject or HeadObject."""
     headers = object_headers(found.response)
     if found.state.description is not None:
         for name in own_description(headers):

@@ -78,7 +78,7 @@ async def _find_owned(store: ObjectStore, scope: ObjectName, kind: ListingKind, 
 
 
 async def _select_owned(store: ObjectStore, listed: ObjectName, amendments: set[str]) -> set[str]:
-    """Return the amendment of a listed object; all of its key's if the store does not say which one that is."""
+    """Return the amendment of a listed object, or all amendments of its key if the store does not identify it."""
     response = await store.send("HEAD", place(listed), version_query(listed))
     response.close()
     metadata = response.headers.get(METADATA)

@@ -1,4 +1,4 @@
-"""What the service keeps of each part of an upload, to verify the checksums with which a client completes it."""
+"""Stores the checksums of each uploaded part, to verify those that a client sends to complete the upload."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -16,12 +16,12 @@ from keystead.services.storage.object_store import ObjectStore
 
 T = TypeVar("T")
 _AT_ONCE: Final = 32
-"""Requests to the object store at the same time for one client."""
+"""Limit on concurrent object store requests for one client."""
 _records: Final = msgspec.msgpack.Decoder(dict[str, bytes])
 
 
 async def gathered(calls: Sequence[Callable[[], Awaitable[T]]]) -> list[T]:
-    """Return what these return, in order."""
+    """Run these calls concurrently in bounded batches, and return their results in order."""
     found: list[T] = []
     for start in range(0, len(calls), _AT_ONCE):
         found += await asyncio.gather(*[call() for call in calls[start : start + _AT_ONCE]])
@@ -29,14 +29,14 @@ async def gathered(calls: Sequence[Callable[[], Awaitable[T]]]) -> list[T]:
 
 
 class PartRecords:
-    """Keeps the checksums of parts, sealed: they tell something of the content. Owned by one event loop."""
+    """Stores part checksums, sealed because they reveal information about the content. Owned by one event loop."""
 
     def __init__(self, store: ObjectStore, randomness: Randomness) -> None:
         self._store = store
         self._randomness = randomness
 
     async def keep(self, name: str, key: Secret, checksums: Mapping[str, bytes]) -> None:
-        """Store the checksums of a part by algorithm. ``name`` is of this part alone, also if it is sent again."""
+        """Store the checksums of a part by algorithm. ``name`` must be unique to this upload attempt of the part."""
         nonce = self._randomness.token(NONCE)
         content = msgspec.msgpack.encode(checksums)
         await self._store.put(name, nonce + seal(key.view, Label.OBJECT_CHECKSUMS, nonce, content, name.encode()))
@@ -48,7 +48,7 @@ class PartRecords:
         try:
             return _records.decode(plain)
         except msgspec.MsgspecError:
-            raise FormatError("not the checksums of a part") from None
+            raise FormatError("the record of a part's checksums is malformed") from None
 
     async def verify(
         self,
@@ -57,9 +57,9 @@ class PartRecords:
         of_parts: Sequence[Mapping[str, str]],
         of_whole: Mapping[str, str],
     ) -> None:
-        """Verify what a client says of the parts, each given by name and size, and of the whole object.
+        """Verify a client's checksums of the parts, each given by name and size, and of the whole object.
 
-        Raises ServiceError: InvalidPart, BadDigest; SealError or FormatError if the object store has changed a record.
+        Raises ServiceError InvalidPart or BadDigest on a mismatch, and SealError or FormatError for a damaged record.
         """
         if not of_whole and not any(of_parts):
             return

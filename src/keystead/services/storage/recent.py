@@ -1,4 +1,4 @@
-"""Small objects of the service's own bucket that nearly every request needs, each read at most twice a second."""
+"""Caches the small objects of the system bucket that nearly every request needs, for half a second."""
 
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
@@ -10,12 +10,12 @@ from keystead.core.ports import Clock
 from keystead.services.storage.object_store import ObjectStore, quoted, require_success
 
 FRESH: Final = 0.5
-"""Seconds for which an object is used again, so that a change is effective everywhere within a second."""
+"""Short enough that a change takes effect everywhere within a second."""
 _CACHED: Final = 4_096
 
 
 class RecentObjects:
-    """Remembers what objects have, or that they are missing. Owned by one event loop."""
+    """Caches the content of objects, and the absence of missing ones. Owned by one event loop."""
 
     def __init__(self, store: ObjectStore, clock: Clock) -> None:
         self._store = store
@@ -55,5 +55,5 @@ class RecentObjects:
         return parse_document(body).findtext("{*}Contents/{*}Key", "").encode()
 
     def forget(self, name: str) -> None:
-        """Read an object anew the next time."""
+        """Drop an object from the cache."""
         self._cached.pop(name, None)

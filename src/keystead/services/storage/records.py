@@ -1,4 +1,4 @@
-"""The records of buckets, sealed by the authentication service, in a bucket of their own in the object store."""
+"""Stores the bucket records, which the authentication service seals, in the object store's system bucket."""
 
 from base64 import b64encode
 from hashlib import md5
@@ -11,20 +11,19 @@ from keystead.services.storage.object_store import ObjectStore, require_success
 from keystead.services.storage.recent import RecentObjects
 
 RECORDS: Final = "buckets/"
-"""Prefix of the records of buckets."""
 COMPLETED: Final = "completed/"
-"""Prefix of the records of completed uploads, which are deleted after a day."""
+"""The object store deletes the records under this prefix after a day."""
 
 
 class SystemBucketTaken(KeysteadError):
-    """Somebody else has a bucket of this name in the object store, and could read and replace what is put there."""
+    """Another user of the object store owns the system bucket, and could read and replace its contents."""
 
     def __init__(self) -> None:
-        super().__init__(f"the bucket {SYSTEM_BUCKET} of the object store belongs to another user of it")
+        super().__init__(f"the bucket {SYSTEM_BUCKET} belongs to another user of the object store")
 
 
 class BucketRecords:
-    """Reads and writes sealed records. Owned by one event loop."""
+    """Reads and writes sealed bucket records. Owned by one event loop."""
 
     def __init__(self, store: ObjectStore, recent: RecentObjects) -> None:
         self._store = store
@@ -32,7 +31,7 @@ class BucketRecords:
         self._is_prepared = False
 
     async def prepare(self) -> None:
-        """Make the bucket of the records, unless it exists; raises ServiceError."""
+        """Create the system bucket unless it exists; raises ServiceError."""
         if self._is_prepared:
             return
         try:
@@ -41,7 +40,7 @@ class BucketRecords:
             if error.code == "BucketAlreadyExists":
                 raise SystemBucketTaken from None
             raise
-        # Always, because the service that made the bucket may have ended before it came to this.
+        # Always, because the service that created the bucket may have stopped before it set the rule.
         rule = {"ID": "completed", "Status": "Enabled", "Filter": {"Prefix": COMPLETED}, "Expiration": {"Days": 1}}
         document = write_document("LifecycleConfiguration", {"Rule": rule})
         headers = {"content-md5": b64encode(md5(document, usedforsecurity=False).digest()).decode()}
@@ -53,7 +52,7 @@ class BucketRecords:
         return await self._recent.read(_name(bucket))
 
     async def current(self, bucket: str) -> tuple[bytes, str]:
-        """Return the record as it is now, and the ETag for replacing it."""
+        """Return a bucket record from the object store, bypassing the cache, and the ETag needed to replace it."""
         self._recent.forget(_name(bucket))
         return await self._store.get(_name(bucket))
 

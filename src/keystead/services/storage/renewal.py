@@ -1,4 +1,4 @@
-"""Has the records of all buckets sealed again after the authentication service has replaced their key."""
+"""Has all bucket records resealed after the authentication service has rotated their sealing key."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -12,36 +12,36 @@ from keystead.services.storage.records import RECORDS, BucketRecords
 from keystead.services.storage.stored_listings import pages
 
 INTERVAL: Final = 60.0
-"""Seconds between two looks for a new key."""
+"""How often to check for a new sealing key."""
 Renew: TypeAlias = Callable[[int, Sequence[tuple[str, bytes]]], Awaitable[RenewedRecords]]
-"""Asks the authentication service, as ``transport.record_renewal_client`` does; raises PeerUnavailable."""
+"""Calls the authentication service to reseal records; raises PeerUnavailable."""
 
 
 class RecordRenewal:
-    """Renews the records. Owned by one event loop."""
+    """Reseals the bucket records under the newest key. Owned by one event loop."""
 
     def __init__(self, store: ObjectStore, records: BucketRecords, renew: Renew) -> None:
         self._store = store
         self._records = records
         self._renew = renew
         self._generation = 0
-        """All records rest under a key of this generation, or a later one."""
+        """All records are sealed under a key of this generation or a later one."""
 
     async def run(self, report: Callable[[str], object]) -> None:
-        """Look again and again until cancelled."""
+        """Poll for a new sealing key until canceled."""
         while True:
             try:
                 await self.look()
             except PeerUnavailable:
-                pass  # a service of version 0.2 has one key for ever
+                pass  # a service of version 0.2 never rotates its key
             except ServiceError as error:
                 report(str(error))
             await asyncio.sleep(INTERVAL)
 
     async def look(self) -> None:
-        """Renew all records if there is a new key; raises PeerUnavailable, ServiceError.
+        """Reseal all records if there is a new key; raises PeerUnavailable, ServiceError.
 
-        The authentication service learns with the next look that none is left under a former key.
+        The next poll reports to the authentication service that no record is left under a former key.
         """
         newest = (await self._renew(self._generation, ())).generation
         if newest > self._generation and (newest == 1 or await self._are_renewed()):
@@ -49,7 +49,7 @@ class RecordRenewal:
             await self._renew(newest, ())
 
     async def _are_renewed(self) -> bool:
-        """Renew all records; return whether none had to be, so that nobody has stored an older one meanwhile."""
+        """Reseal all records; return True if none needed it, which shows that no older one was stored concurrently."""
         await self._records.prepare()
         are_renewed = True
         async for page in pages(self._store, SYSTEM_BUCKET, f"list-type=2&prefix={RECORDS}"):

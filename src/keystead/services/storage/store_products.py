@@ -1,4 +1,4 @@
-"""Recognizes the object stores that are known to acknowledge some requests without doing what they ask."""
+"""Recognizes the object stores that are known to acknowledge some requests without performing them."""
 
 import re
 from collections.abc import Mapping
@@ -6,7 +6,7 @@ from enum import Enum
 from typing import Final
 
 _CEPH_REQUEST_ID: Final = re.compile(r"tx[0-9a-f]{21}-[0-9a-f]{10}-.+")
-"""OpenStack Swift begins its ids alike, but adds no zone."""
+"""OpenStack Swift's request IDs begin the same way, but have no zone suffix."""
 
 
 class StoreProduct(Enum):

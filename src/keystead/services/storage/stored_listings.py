@@ -1,4 +1,4 @@
-"""Reads listings of the object store, and makes up for what SeaweedFS does otherwise than Amazon S3."""
+"""Reads listings of the object store, and compensates for the ways in which SeaweedFS differs from Amazon S3."""
 
 from collections.abc import AsyncIterator, Iterator
 from functools import partial
@@ -13,10 +13,12 @@ from keystead.services.storage.exact_names import ExactNames
 from keystead.services.storage.object_store import ObjectStore, quoted, require_success, unavailable
 
 MOST: Final = 1_000
-"""Entries of the longest page."""
 _FOLDER: Final = ".versions"
-"""SeaweedFS keeps the versions of an object in a folder whose name ends so, as no stored name does. It chooses the
-entries of a page by the names of these folders, by which ``a.1txt`` comes before ``a``, and only then sorts them."""
+"""SeaweedFS stores an object's versions in a directory with this suffix, which no encoded name has.
+
+It selects the entries of a page by directory name, so that ``a.1txt`` comes before ``a``, and sorts them only
+afterwards.
+"""
 
 
 async def pages(store: ObjectStore, bucket: str, query: str) -> AsyncIterator[Element]:
@@ -33,23 +35,24 @@ async def pages(store: ObjectStore, bucket: str, query: str) -> AsyncIterator[El
 
 
 class ListingKind(msgspec.Struct, frozen=True, gc=False):
-    """A kind of listing, with the names that Amazon S3 has for its parts."""
+    """A kind of listing, with Amazon S3's names for its parameters and XML elements."""
 
     root: str
     query: str
-    """Subresource of the object store."""
+    """The query string that selects this listing in the object store."""
     entries: tuple[str, ...]
-    """Elements of entries."""
     most: str
-    """Parameter with the size of the page."""
     marker: str
-    """Parameter after whose key the page begins."""
+    """Names the key after which the page begins."""
     second: str = ""
-    """Parameter that continues among several entries with that key."""
+    """Names the version or upload, within that key, after which the page begins."""
 
 
 _URL: Final = "encoding-type=url"
-"""Has names encoded that XML could not have. SeaweedFS ignores it for versions, and says it did so for uploads."""
+"""Requests URL-encoded names, because XML cannot contain all characters.
+
+SeaweedFS ignores it for versions. For uploads it claims to have encoded the names, but has not.
+"""
 OBJECTS: Final = ListingKind("ListBucketResult", f"list-type=2&{_URL}", ("Contents",), "max-keys", "start-after")
 VERSIONS: Final = ListingKind(
     "ListVersionsResult", f"versions&{_URL}", ("Version", "DeleteMarker"), "max-keys", "key-marker", "version-id-marker"
@@ -60,7 +63,7 @@ UPLOADS: Final = ListingKind(
 
 
 class StoredListing:
-    """One listing of a bucket in the object store, with names in their stored form."""
+    """One paginated listing of a bucket in the object store. Names are in their encoded form."""
 
     def __init__(self, store: ObjectStore, bucket: str, kind: ListingKind) -> None:
         self._store = store
@@ -71,26 +74,26 @@ class StoredListing:
         """Whether entries follow the page that was read last."""
 
     async def page(self, prefix: str, name: str, identifier: str) -> AsyncIterator[tuple[str, Element]]:
-        """Yield the next objects or versions behind a name and a version of it, in order, with their names.
+        """Yield the names and entries of the next objects or versions after a name and version ID, in order.
 
-        Raises ServiceError, also if the object store has more but does not get on.
+        Raises ServiceError, also if the object store reports more entries but makes no progress.
         """
         start = name, identifier
         async for listed, entry in self._completed(prefix, name, identifier):
-            if listed > name or (listed == name and identifier):  # its folder may come later, though it was listed
+            if listed > name or (listed == name and identifier):  # an entry can reappear with its directory
                 name, identifier = listed, entry.findtext("{*}VersionId", "")
                 yield name, entry
         if self.has_more and (name, identifier) == start:
             raise unavailable()
 
     async def uploads(self, prefix: str) -> AsyncIterator[tuple[str, Element]]:
-        """Yield all uploads with their names. SeaweedFS lists them by their ids, and knows no markers but its own."""
+        """Yield all uploads with their names. SeaweedFS orders them by ID, and accepts only its own markers."""
         async for entry in self._uploads(prefix):
             begins_with = partial(self._has_upload, entry.findtext("{*}UploadId", ""))
             yield await self.names.find(_shown_name(entry), begins_with), entry
 
     async def _completed(self, prefix: str, name: str, identifier: str) -> AsyncIterator[tuple[str, Element]]:
-        """Yield the entries of a page, and among them those whose folders would only come on a later one."""
+        """Yield the entries of a page, merged with those that SeaweedFS would wrongly defer to a later page."""
         page = await self._read(prefix, name, identifier)
         entries, is_encoded = self._entries(page), page.findtext("{*}EncodingType") == "url"
         if is_encoded:
@@ -119,7 +122,7 @@ class StoredListing:
         return [element for element in page if name_of(element) in self._kind.entries]
 
     async def _is_listed(self, entry: Element, name: str, identifier: str, prefix: str) -> bool:
-        """Whether an entry is listed under a prefix, behind that name and version."""
+        """Whether an entry is listed under a prefix, after this name and version ID."""
         return _identity(entry) in map(_identity, await self._read(prefix, name, identifier))
 
     async def _has_upload(self, upload: str, prefix: str) -> bool:
@@ -135,10 +138,10 @@ class StoredListing:
             is_truncated = listed.findtext("{*}IsTruncated") == "true"
 
     async def _read(self, prefix: str, name: str = "", identifier: str = "") -> Element:
-        """Return the page of the object store that begins behind a name, and a version or upload of it."""
+        """Return the object store's page that begins after a name and a version ID or upload ID."""
         kind = self._kind
         query = f"{kind.query}&{kind.most}={MOST}&prefix={quoted(prefix)}"
-        if kind is UPLOADS or name >= prefix:  # behind a name that comes before the prefix, SeaweedFS finds no versions
+        if kind is UPLOADS or name >= prefix:  # SeaweedFS finds no versions after a marker below the prefix
             query += f"&{kind.marker}={quoted(name)}" if name else ""
             query += f"&{kind.second}={quoted(identifier)}" if identifier else ""
         response, answer = await self._store.read("GET", self._bucket, query)
@@ -155,18 +158,18 @@ def _decoded_name(entry: Element) -> str:
 
 
 def _overtaken(name: str) -> Iterator[str]:
-    """Yield the names that come before this one, though their folders come after its folder. Shorter ones first."""
+    """Yield the names that sort before this one although their directories sort after its own, shortest first."""
     return (name[:size] for size in range(1, len(name)) if name[size:] < _FOLDER)
 
 
 def _behind(versions: list[Element], identifier: str) -> list[Element]:
-    """Return the versions of one object that come after this one; all if it has been deleted."""
+    """Return the versions of one object that follow this version ID, or all of them if it has been deleted."""
     identifiers = [entry.findtext("{*}VersionId") for entry in versions]
     if identifier in identifiers:
         return versions[identifiers.index(identifier) + 1 :]
-    return [] if identifier == "null" else versions  # that one is beside the folder, and listed last
+    return [] if identifier == "null" else versions  # null is outside the directory, and listed last
 
 
 def _identity(entry: Element) -> tuple[str | None, ...]:
-    """Return what tells an entry from others whose names are shown alike."""
+    """Return the fields that distinguish an entry from others with the same listed name."""
     return tuple(entry.findtext(f"{{*}}{member}") for member in ("Key", "VersionId", "ETag", "LastModified"))

@@ -1,7 +1,8 @@
-"""Finds stored objects and reads their content, while others may replace them."""
+"""Looks up stored objects and reads their content, while other requests may be replacing them."""
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import suppress
+from http import HTTPStatus
 from typing import Final, TypeVar
 
 import aiohttp
@@ -40,19 +41,14 @@ from keystead.services.storage.object_store import (
 T = TypeVar("T")
 _TAGS: Final = "x-amz-tagging-count"
 _VERSION: Final = "x-amz-version-id"
-_OK: Final = 200
-_PARTIAL: Final = 206
-_NOT_MODIFIED: Final = 304
-_MISSING: Final = 404
-_REPLACED: Final = 412
 _NO_COPY: Final = "At least one of the pre-conditions you specified did not hold"
 _MANIFEST: Final = 65_536
-"""Bytes from the end of an object that nearly always have its whole manifest."""
+"""Reading this much from the end of an object nearly always gets its whole manifest."""
 _ATTEMPTS: Final = 32
 
 
 class Replaced(ServiceError):
-    """Another request replaced or changed the object, and this one has to begin again."""
+    """Another request replaced or changed the object, so this request must be retried."""
 
     def __init__(self) -> None:
         super().__init__("OperationAborted", "Another request has replaced the object. Try again.")
@@ -64,31 +60,31 @@ class Found(msgspec.Struct, frozen=True, gc=False):
     name: ObjectName
     response: aiohttp.ClientResponse
     original: Original
-    """What it was stored with, which tells it from every other stored object."""
+    """The envelope metadata that the object was stored with. It is unique to this stored object."""
     data_keys: tuple[StoredDataKey, ...]
-    """The one that it has now, then former ones under other material of the same KMS key."""
+    """The current encrypted data key, followed by earlier ones under other material of the same KMS key."""
     size: int
-    """Of the plaintext."""
+    """Size of the plaintext in bytes."""
     stored_size: int
     state: Amendment
     revision: str
-    """ETag of its amendment; empty if there is none."""
+    """Empty if the object has no amendment."""
 
     @property
     def data_key(self) -> StoredDataKey:
-        """The data key that it has now."""
+        """The current encrypted data key."""
         return self.data_keys[0]
 
     @property
     def description(self) -> Mapping[str, str]:
-        """The headers that describe it now."""
+        """The object's current content headers and user metadata."""
         if self.state.description is not None:
             return self.state.description
         stored = dict.fromkeys(self.original.empty, "") | own_description(object_headers(self.response))
         return {name: value.encode(errors="surrogateescape").decode(errors="replace") for name, value in stored.items()}
 
     def verify_description(self, key: Secret) -> None:
-        """Raise ServiceError unless the object was stored or copied with this description."""
+        """Raise ServiceError unless the content headers and user metadata match their seal."""
         if self.original.seal:
             sealed = self.original.seal if self.state.description is None else self.state.seal
             try:
@@ -98,12 +94,12 @@ class Found(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def etag(self) -> str:
-        """The ETag."""
+        """The ETag in the object store."""
         return self.response.headers.get("ETag", "")
 
 
 async def until_undisturbed(attempt: Callable[[], Awaitable[T]]) -> T:
-    """Return what an attempt returns that no other request has disturbed; raises ServiceError SlowDown after many."""
+    """Retry ``attempt`` while concurrent writes replace the object; raise SlowDown after too many tries."""
     for _ in range(_ATTEMPTS):
         with suppress(Replaced):
             return await attempt()
@@ -118,15 +114,15 @@ class ObjectReader:
         self._amendments = amendments
 
     async def find(self, name: ObjectName, given: Mapping[str, str], method: str = "HEAD") -> Found:
-        """Return an object that fulfils the given conditions.
+        """Return an object that meets the given HTTP conditions.
 
-        Raises StoreError if there is none, ServiceError if it is not one that this service stored.
+        Raises StoreError if there is none, and ServiceError if the storage service did not store it.
         """
         return await until_undisturbed(lambda: self._find(name, given, method))
 
     async def _find(self, name: ObjectName, given: Mapping[str, str], method: str) -> Found:
         response = await self._store.send(method, place(name), version_query(name), given)
-        if response.status != _OK:
+        if response.status != HTTPStatus.OK:
             require_success(response, await read_whole(response))
             raise damaged()
         try:
@@ -139,12 +135,12 @@ class ObjectReader:
             raise
 
     async def _described(self, name: ObjectName, response: aiohttp.ClientResponse) -> Found:
-        """Return an object by the headers of a response; raises FormatError if this service did not store it."""
+        """Combine a response's headers with the amendment; raises FormatError if this service did not store it."""
         stored_size, text = int(response.headers.get("Content-Length", "0")), response.headers.get(METADATA, "")
         size, original = layout.plain_size(stored_size), decode_original(text)
         first = original.data_key
         if size is None:
-            raise FormatError("no object has this size")
+            raise FormatError("the stored size is not valid for an encrypted object")
         state, revision = await self._amendments.read(name, text)
         if state is None:
             state = await self._unamended(name, response)
@@ -154,7 +150,7 @@ class ObjectReader:
         return Found(name, response, original, data_keys, size, stored_size, state, revision)
 
     async def _unamended(self, name: ObjectName, response: aiohttp.ClientResponse) -> Amendment:
-        """Return the state of an object without an amendment: its first tags, and what version 0.2.0 changed."""
+        """Return the state of an object without an amendment: its original tags, and any rewrap by version 0.2.0."""
         if response.headers.get(_TAGS, "0") == "0":
             return Amendment(tags={})
         tags = await self._first_tags(name, response)
@@ -162,12 +158,12 @@ class ObjectReader:
         return Amendment(tags=tags, data_keys=() if newer is None else (decode_data_key(newer),))
 
     async def _first_tags(self, name: ObjectName, response: aiohttp.ClientResponse) -> dict[str, str]:
-        """Return the tags that the object store has for this very object; raises Replaced if it is gone."""
+        """Return the tags that the object store has for exactly this object; raises Replaced if it is gone."""
         version = response.headers.get(_VERSION, "null")
-        if version != "null":  # it never becomes another object
+        if version != "null":  # a version with an ID is never replaced
             name = ObjectName(name.bucket, name.key, version)
         answer, tagging = await self._store.read("GET", place(name), version_query(name, "tagging"))
-        if answer.status == _MISSING:
+        if answer.status == HTTPStatus.NOT_FOUND:
             raise Replaced
         require_success(answer, tagging)
         if version == "null":
@@ -180,9 +176,10 @@ class ObjectReader:
     async def content(
         self, found: Found, key: Secret, start: int, end: int, whole: aiohttp.ClientResponse | None = None
     ) -> AsyncGenerator[bytes, None]:
-        """Yield the plaintext from ``start`` up to ``end``. ``whole`` is a response with all of the stored object.
+        """Yield the plaintext from ``start`` up to ``end``, reusing ``full_response`` if the object is already open.
 
-        Raises ServiceError before the first byte that is not what was stored; Replaced only before the first of all.
+        Raises ServiceError before yielding any byte that fails authentication. Raises Replaced only before the first
+        byte.
         """
         try:
             parts = await self.parts(found, key) if found.data_key.has_parts else (layout.Part(0, found.size),)
@@ -208,16 +205,16 @@ class ObjectReader:
         return layout.decode_manifest(streams.open_manifest(sealed, key.view), found.size)
 
     async def open_ciphertext(self, found: Found) -> aiohttp.ClientResponse:
-        """Return the response with all stored bytes of the very object that was found; raises Replaced."""
+        """Open the whole ciphertext of exactly this stored object; raises Replaced if it is gone."""
         return await self._open(found, 0, found.stored_size)
 
     async def _open(self, found: Found, start: int, end: int) -> aiohttp.ClientResponse:
-        """Return the response with a range of the very object that was found; raises Replaced if it is gone."""
+        """Open a ciphertext range of exactly this stored object; raises Replaced if it is gone."""
         given = {"range": f"bytes={start}-{end - 1}", "if-match": found.etag}
         response = await self._store.send("GET", place(found.name), version_query(found.name), given)
-        if response.status != _PARTIAL:
+        if response.status != HTTPStatus.PARTIAL_CONTENT:
             answer = await read_whole(response)
-            if response.status in (_MISSING, _REPLACED):
+            if response.status in (HTTPStatus.NOT_FOUND, HTTPStatus.PRECONDITION_FAILED):
                 raise Replaced
             require_success(response, answer)
             raise damaged()
@@ -229,7 +226,7 @@ class ObjectReader:
 
 
 class StoredObjects(ObjectReader):
-    """The objects in the object store, for customers. Owned by one event loop."""
+    """Finds objects on behalf of clients, and builds the envelopes of new ones. Owned by one event loop."""
 
     def __init__(
         self, store: ObjectStore, customers: Customers, amendments: Amendments, randomness: Randomness
@@ -239,7 +236,7 @@ class StoredObjects(ObjectReader):
         self._randomness = randomness
 
     async def original(self, new: StoredDataKey, key: Secret, described: Mapping[str, str]) -> Original:
-        """Return what a new object is stored with."""
+        """Return the envelope metadata to store with a new object."""
         if not await self._amendments.are_permitted():
             return Original(new)
         seal = streams.seal_description(described, key.view, self._randomness)
@@ -248,7 +245,7 @@ class StoredObjects(ObjectReader):
     async def find_permitted(
         self, received: ReceivedRequest, name: ObjectName, given: Mapping[str, str], method: str = "HEAD"
     ) -> Found:
-        """Return an object as ``find`` does. Whoever may not make the request does not learn whether there is one."""
+        """Return an object as ``find`` does, but hide from an unauthorized caller whether it exists."""
         try:
             return await self.find(name, given, method)
         except ServiceError:
@@ -256,13 +253,13 @@ class StoredObjects(ObjectReader):
             raise
 
     async def find_source(self, received: ReceivedRequest, given: Mapping[str, str] | None = None) -> Found:
-        """Return the object that the request copies, if it also fulfils the given conditions.
+        """Return the source of a copy, if it meets the request's conditions and any extra ones.
 
-        Raises as ``find_permitted`` does.
+        Raises as ``find_for_request`` does.
         """
         source, headers = received.parsed.source, received.parsed.headers
         if source is None:
-            raise ServiceError("InvalidRequest", "There is no object to copy.")
+            raise ServiceError("InvalidRequest", "The request does not name a copy source.")
         conditions = {
             name.removeprefix(f"{COPY_SOURCE}-"): value
             for name, value in headers.items()
@@ -274,7 +271,7 @@ class StoredObjects(ObjectReader):
         try:
             found = await self.find_permitted(received, source, {**conditions, **also})
         except StoreError as error:
-            if error.status == _NOT_MODIFIED:  # which is for clients that read
+            if error.status == HTTPStatus.NOT_MODIFIED:  # only GetObject and HeadObject may return 304
                 raise ServiceError("PreconditionFailed", _NO_COPY) from None
             raise
         found.response.close()
@@ -282,7 +279,7 @@ class StoredObjects(ObjectReader):
 
 
 def place(name: ObjectName) -> str:
-    """Return bucket and object as the object store names them."""
+    """Return an object's path in the object store: ``BUCKET/ENCODED_KEY``."""
     return f"{name.bucket}/{stored_name(name.key)}"
 
 

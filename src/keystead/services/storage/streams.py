@@ -1,4 +1,4 @@
-"""Encrypts and decrypts the content of objects as it passes (``spec/storage-service.md``, section 5)."""
+"""Encrypts and decrypts object content while streaming it (``spec/storage-service.md``, section 5)."""
 
 from asyncio import IncompleteReadError
 from collections.abc import AsyncIterable, AsyncIterator, Mapping
@@ -35,9 +35,10 @@ class Reader(Protocol):
 async def encrypted(
     body: AsyncIterable[bytes], part: Part, label: Label, key: Buffer, randomness: Source
 ) -> AsyncIterator[bytes]:
-    """Yield the encrypted stream of a part, whose size is known.
+    """Yield the encrypted stream of a part whose size is known.
 
-    The last segment follows only once the body has ended without an error, so nothing is complete that was refused.
+    The last segment is yielded only after the body has ended without an error, so a rejected body is never stored
+    completely.
     """
     header = new_header(randomness)
     cipher = SegmentCipher(key, header, _purpose(label, part))
@@ -55,10 +56,10 @@ async def encrypted(
 
 
 async def decrypted(content: Reader, plan: ReadPlan, label: Label, key: Buffer, header: bytes) -> AsyncIterator[bytes]:
-    """Yield the wanted plaintext of what a plan reads.
+    """Yield the requested plaintext from the ciphertext that a read plan covers.
 
-    ``header`` is that of the first piece if the plan does not read it. Raises SealError or FormatError for anything but
-    the content that was stored, before any byte of a false segment is yielded.
+    ``header`` is the stream header of the first piece, if the plan does not read it. Raises SealError or FormatError
+    for modified content, before any byte of the affected segment is yielded.
     """
     for piece in plan.pieces:
         size, last = stream_size(piece.part.size), segments_of(piece.part.size) - 1
@@ -79,7 +80,7 @@ async def _read(content: Reader, size: int) -> bytes:
     try:
         return await content.readexactly(size)
     except IncompleteReadError:
-        raise SealError("the stored object ends too soon") from None
+        raise SealError("the stored object is truncated") from None
     except (aiohttp.ClientError, TimeoutError, OSError):
         raise FormatError("the object store stopped sending") from None
 
@@ -100,12 +101,12 @@ def open_manifest(sealed: bytes, key: Buffer) -> bytes:
 
 
 def seal_description(headers: Mapping[str, str], key: Buffer, randomness: Randomness) -> bytes:
-    """Return the seal of an object's description."""
+    """Return the seal that authenticates an object's content headers and user metadata."""
     nonce = randomness.token(NONCE)
     return nonce + seal(key, Label.OBJECT_DESCRIPTION, nonce, b"", sealed_description(headers))
 
 
 def verify_description(headers: Mapping[str, str], sealed: bytes, key: Buffer) -> None:
-    """Raise SealError unless this is the description that was sealed."""
+    """Raise SealError unless these content headers and user metadata match the seal."""
     nonce, content = sealed[:NONCE], sealed[NONCE:]
     unseal(key, Label.OBJECT_DESCRIPTION, nonce, content, sealed_description(headers))

@@ -1,7 +1,7 @@
 """Deletes, once a day, the amendments and upload records whose objects and uploads are gone.
 
-Requests clean up what they delete themselves. The sweep is for the rest: objects that were overwritten, whatever the
-object store removed by a lifecycle rule, and what a killed process left. Any number of services may sweep at once.
+Requests clean up after their own deletions. The sweep handles the rest: records of overwritten objects, of objects and
+uploads that a lifecycle rule removed, and records left by a killed process. Any number of services may sweep at once.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ INTERVAL_SECONDS: Final = 86_400
 MIN_AGE_MS: Final = 86_400_000
 """Younger records stay: their request may still run, or an operator may be restoring their objects from a copy."""
 MAX_RECORDS_PER_SWEEP: Final = 100_000
-"""Of each kind. It bounds memory and load; the next sweep continues after the last one."""
+"""Applies to each kind of record, and bounds memory and load. The next sweep continues where this one stopped."""
 
 
 class Sweeper:
@@ -61,7 +61,7 @@ class Sweeper:
                 await self._store.read("DELETE", name)
 
     async def sweep_uploads(self) -> None:
-        """Delete the records of uploads that two listings of all buckets do not have; raises ServiceError."""
+        """Delete the records of uploads that are absent from two listings of all buckets; raises ServiceError."""
         keys = await self._list_old_records(UPLOADS_PREFIX)
         for _ in range(2):
             if keys:

@@ -1,6 +1,6 @@
-"""Limits how many clients read or send content at the same time, each of which holds a connection to the object store.
+"""Limits concurrent uploads and downloads, each of which holds a connection to the object store.
 
-When there is no room, a client that hardly reads or sends gives way. So nobody can keep others out by being slow.
+At the limit, the slowest client is disconnected if it is below a minimum rate. So slow clients cannot lock others out.
 """
 
 from collections.abc import AsyncIterable, AsyncIterator, Iterator
@@ -14,13 +14,12 @@ from keystead.errors import ServiceError
 
 MOST: Final = 512
 _GRACE: Final = 5.0
-"""Seconds before a client counts as slow."""
+"""A transfer does not count as slow during this time."""
 _SLOW: Final = 256 * 1024
-"""Bytes a second."""
 
 
 class Transfer:
-    """The content that one client reads or sends."""
+    """Tracks the progress of one upload or download."""
 
     def __init__(self, http: BaseRequest, began: float) -> None:
         self._http = http
@@ -28,28 +27,28 @@ class Transfer:
         self._passed = 0
 
     def passed(self, size: int) -> None:
-        """Note that the client has taken or sent bytes."""
+        """Record that the client has received or sent this many bytes."""
         self._passed += size
 
     async def sent(self, body: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
-        """Yield what the client sends."""
+        """Yield a body unchanged, and count its bytes."""
         async for piece in body:
             self.passed(len(piece))
             yield piece
 
     def rate(self, now: float) -> float:
-        """Return the bytes a second, infinitely many at the beginning."""
+        """Return the average bytes per second, or infinity during the grace period."""
         lasted = now - self._began
         return self._passed / lasted if lasted > _GRACE else float("inf")
 
     def break_off(self) -> None:
-        """Close the connection to the client. What serves it ends with a ConnectionError."""
+        """Close the client's connection. Its handler then fails with a ConnectionError."""
         if self._http.transport is not None:
             self._http.transport.abort()
 
 
 class Transfers:
-    """All transfers of the service. Owned by one event loop."""
+    """Tracks and limits all transfers of the service. Owned by one event loop."""
 
     def __init__(self, clock: Clock, most: int = MOST) -> None:
         self._clock = clock
@@ -58,7 +57,7 @@ class Transfers:
 
     @contextmanager
     def begin(self, http: BaseRequest) -> Iterator[Transfer]:
-        """Count a transfer as long as the context lasts; raises ServiceError SlowDown if there is no room for it."""
+        """Track a transfer for the duration of the context; raises ServiceError SlowDown at the limit."""
         now = self._clock.monotonic()
         if len(self._running) >= self._most:
             slowest = min(self._running, key=lambda one: one.rate(now))

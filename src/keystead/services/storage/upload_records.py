@@ -1,4 +1,4 @@
-"""Names and deletes what the service keeps of a multipart upload: its data key, short parts and checksums."""
+"""Names and deletes the service's records of a multipart upload: its data key, short parts and checksums."""
 
 from functools import partial
 from typing import Final
@@ -10,7 +10,7 @@ from keystead.services.storage.part_records import gathered
 from keystead.services.storage.stored_listings import UPLOADS, StoredListing, pages
 
 UPLOADS_PREFIX: Final = "uploads/"
-"""In the system bucket. The digest of the upload follows, and for records of parts a hyphen and more."""
+"""In the system bucket. It is followed by the upload's digest and, for records of parts, a hyphen and a suffix."""
 
 
 def hash_upload(stored_path: str, upload_id: str) -> str:

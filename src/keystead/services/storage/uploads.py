@@ -1,8 +1,7 @@
-"""Multipart uploads: each part is encrypted when it arrives, and a sealed manifest completes the object.
+"""Serves multipart uploads: each part is encrypted on arrival, and a sealed manifest completes the object.
 
-What a part needs of the upload, its encrypted data key, is an object of the service's own bucket, so that any storage
-service can take any part. A part that is shorter than others may be is kept there too: it can only be the last one, to
-which the manifest is appended.
+The upload's encrypted data key is stored in the system bucket, so that any storage service can accept any part. A part
+below the minimum size is also stored there: it can only be the last part, and the manifest must be appended to it.
 """
 
 import re
@@ -50,15 +49,13 @@ from keystead.services.storage.writes import check_completion, check_new_upload,
 
 _CACHED: Final = 1_024
 _CHECKSUMS: Final = "-checksums"
-"""End of the names of objects with the checksums of parts."""
+"""Ends the name of the record that holds a part's checksums."""
 _CHECKSUM_ELEMENT: Final = "Checksum"
-"""Beginning of the names of elements with checksums."""
-_NO_CONTENT: Final = 204
 _UPLOAD_ID: Final = re.compile(r"[A-Za-z0-9._~+/=-]{1,512}")
 _NUMBER: Final = re.compile(r"[0-9]{1,5}")
-"""Of a part: ``int`` fails for thousands of digits."""
+"""Bounded, because ``int`` fails on thousands of digits."""
 _DOCUMENT: Final = 2 * 1024 * 1024
-"""Bytes of the longest list of parts."""
+"""Maximum size of the body of CompleteMultipartUpload."""
 
 
 class ListedPart(msgspec.Struct, frozen=True, gc=False):
@@ -86,7 +83,7 @@ class Uploads:
         self._randomness = randomness
         self._records = PartRecords(store, randomness)
         self._originals: OrderedDict[str, Original] = OrderedDict()
-        """What recent uploads were begun with."""
+        """The envelope metadata of recent uploads."""
 
     async def create(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
         """Begin an upload."""
@@ -120,7 +117,7 @@ class Uploads:
         return Response(headers={"ETag": etag, **encryption_headers(stored.data_key.key_arn)})
 
     async def copy_part(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
-        """Store a part from another object, which is decrypted and encrypted on the way."""
+        """Store a part from another object, decrypting it and encrypting it under the upload's data key."""
         return await until_undisturbed(lambda: self._copy_part(received))
 
     async def _copy_part(self, received: ReceivedRequest) -> Response:
@@ -146,9 +143,10 @@ class Uploads:
         content: AsyncIterable[bytes],
         given: Callable[[], Mapping[str, bytes]] = dict,
     ) -> tuple[str, str]:
-        """Store a part; return its ETag, and when the object store answered, as in its header.
+        """Store a part; return its ETag and the Date header of the object store's response.
 
-        ``given`` returns the checksums that the client sent, by algorithm, once the content is read.
+        ``get_client_checksums`` returns the checksums that the client sent, by algorithm, once the content has been
+        read.
         """
         self._store.require_room(part.size)
         target, upload, checksums = received.parsed.target, _upload_of(received), PartChecksums()
@@ -169,14 +167,14 @@ class Uploads:
         return etag, response.headers.get("Date", "")
 
     async def complete(self, received: ReceivedRequest, http: BaseRequest) -> Response:
-        """Make an object of the parts that the client lists, with a manifest that says which ones these are."""
+        """Assemble the parts that the client lists into an object, with a manifest of those parts."""
         upload, target = _upload_of(received), received.parsed.target
-        # The checksums in its headers are of the object.
+        # The checksum headers describe the object, not the body of this request.
         headers = {name: value for name, value in received.parsed.headers.items() if not name.startswith(CHECKSUM)}
         body = await Body(http, headers).read(_DOCUMENT)
         listed, checksums = listed_parts(body), _listed_checksums(body)
         etag, _ = await self._store.get(_completed(target, upload))
-        if etag:  # the answer was lost
+        if etag:  # a retry after a lost response
             await self._customers.permit(received)
             return _completion(http, target, etag.decode(), {})
         stored = await self._original(target, upload)
@@ -193,9 +191,9 @@ class Uploads:
         return _completion(http, target, made, {**answered, **encryption_headers(stored.data_key.key_arn)})
 
     async def _made(self, target: ObjectName, stored: Original) -> str:
-        """Return the ETag of the object if it is the one of this upload; empty if not.
+        """Return the object's ETag if this upload created the object, or else an empty string.
 
-        An earlier attempt made it then, and was killed before it could note that.
+        That happens when an earlier attempt completed the upload and was killed before it could record that.
         """
         response = await self._store.send("HEAD", place(target))
         response.close()
@@ -210,7 +208,7 @@ class Uploads:
         checksums: list[dict[str, str]],
         key: Secret,
     ) -> tuple[str, Mapping[str, str]]:
-        """Have the object store make the object; return its ETag and other headers."""
+        """Complete the upload in the object store; return the object's ETag and the response headers."""
         target, upload = received.parsed.target, _upload_of(received)
         check_completion(self._store, received.parsed.headers)
         sizes = await self._sizes(target, upload)
@@ -219,7 +217,7 @@ class Uploads:
             sizes[listed[-1]] = len(short)
         parts = _chosen(listed, sizes)
         if received.parsed.headers.get(WHOLE_SIZE, "") not in ("", str(sum(part.size for part in parts))):
-            raise ServiceError("InvalidRequest", f"The parts do not have the size in {WHOLE_SIZE}.")
+            raise ServiceError("InvalidRequest", f"The total size of the parts does not match {WHOLE_SIZE}.")
         if stored.seal:
             names = [_kept_part(target, upload, part, _CHECKSUMS) for part in listed]
             kept = [(name, part.size) for name, part in zip(names, parts, strict=True)]
@@ -253,12 +251,12 @@ class Uploads:
         query = f"uploadId={quoted(upload)}"
         response, answer = await self._store.read("DELETE", place(received.parsed.target), query)
         # A lifecycle rule, or an earlier attempt, may have ended the upload in the object store and left our records.
-        if response.status in (_NO_CONTENT, HTTPStatus.OK, HTTPStatus.NOT_FOUND):
+        if response.status in (HTTPStatus.NO_CONTENT, HTTPStatus.OK, HTTPStatus.NOT_FOUND):
             await self._forget(received.parsed.target, upload)
         require_success(response, answer)
         if not state:
             raise _no_upload()
-        return Response(status=_NO_CONTENT)
+        return Response(status=HTTPStatus.NO_CONTENT)
 
     async def list_parts(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
         """List the parts of an upload, with the sizes of their plaintext."""
@@ -287,7 +285,7 @@ class Uploads:
         return xml_answer(document("ListPartsResult", [("Key", target.key), *shown, *parts]))
 
     async def _original(self, target: ObjectName, upload: str) -> Original:
-        """Return what an upload was begun with; raises ServiceError NoSuchUpload."""
+        """Return the envelope metadata that an upload was created with; raises ServiceError NoSuchUpload."""
         name = _state(target, upload)
         found = self._originals.get(name)
         if found is not None:
@@ -314,18 +312,18 @@ class Uploads:
         return sizes
 
     async def _forget(self, target: ObjectName, upload: str) -> None:
-        """Delete what the service kept of an upload."""
+        """Delete the service's records of an upload."""
         self._originals.pop(_state(target, upload), None)
         await delete_upload_records(self._store, hash_upload(place(target), upload))
 
 
 def _state(target: ObjectName, upload: str) -> str:
-    """Return the name of an object with the data key of an upload."""
+    """Return the path of the record that holds an upload's encrypted data key."""
     return f"{SYSTEM_BUCKET}/{UPLOADS_PREFIX}{hash_upload(place(target), upload)}"
 
 
 def _completed(target: ObjectName, upload: str) -> str:
-    """Return the name of an object with the ETag of a completed upload, which the object store deletes after a day."""
+    """Return the path of the record with a completed upload's ETag. The object store deletes it after a day."""
     return f"{SYSTEM_BUCKET}/{COMPLETED}{hash_upload(place(target), upload)}"
 
 
@@ -336,7 +334,7 @@ def _completion(http: BaseRequest, target: ObjectName, etag: str, headers: Mappi
 
 
 def _kept_part(target: ObjectName, upload: str, part: ListedPart, what: str = "") -> str:
-    """Return the name of an object with a short part, or with what else is kept of a part."""
+    """Return the path of the record that holds a short part or, with a suffix, other data about a part."""
     return f"{_state(target, upload)}-{part.number}-{sha256(part.etag.encode()).hex()[:32]}{what}"
 
 
@@ -359,7 +357,7 @@ def _number_of(received: ReceivedRequest) -> int:
 
 
 def _part_number(text: str) -> int:
-    """Return the number of a part, or 0 if the text is none."""
+    """Return the part number in a string, or 0 if it is not valid."""
     number = int(text) if _NUMBER.fullmatch(text) else 0
     return number if number <= layout.MOST_PARTS else 0
 
@@ -378,12 +376,12 @@ def listed_parts(body: bytes) -> list[ListedPart]:
         for part in parse_document(body).iterfind("{*}Part")
     ]
     if not parts or not all(part.number for part in parts):
-        raise ServiceError("MalformedXML", "The list has no parts, or one without a valid number.")
+        raise ServiceError("MalformedXML", "The request must list at least one part, each with a valid part number.")
     return parts
 
 
 def _listed_checksums(body: bytes) -> list[dict[str, str]]:
-    """Return the checksums that a client lists of each part, by algorithm."""
+    """Return the checksums that a client lists for each part, by algorithm."""
     return [
         {
             name_of(element).removeprefix(_CHECKSUM_ELEMENT).lower(): (element.text or "").strip()
@@ -395,7 +393,7 @@ def _listed_checksums(body: bytes) -> list[dict[str, str]]:
 
 
 def _parts_in(answer: bytes) -> list[tuple[ListedPart, int, str]]:
-    """Return the parts in a list of the object store, with stored sizes and times."""
+    """Return the parts in the object store's ListParts response, with their stored sizes and timestamps."""
     return [
         (
             ListedPart(int(part.findtext("{*}PartNumber", "0")), _quoted_etag(part.findtext("{*}ETag", ""))),
@@ -418,9 +416,9 @@ def _list_of(parts: list[ListedPart]) -> bytes:
 
 
 def _chosen(listed: list[ListedPart], sizes: Mapping[ListedPart, int]) -> list[layout.Part]:
-    """Return the parts of the object with the sizes of their plaintext.
+    """Return the listed parts with their plaintext sizes.
 
-    Raises ServiceError: InvalidPartOrder, InvalidPart for one that is not there, EntityTooSmall.
+    Raises ServiceError: InvalidPartOrder, InvalidPart for a part that was not uploaded, EntityTooSmall.
     """
     if any(one.number >= following.number for one, following in pairwise(listed)):
         raise ServiceError("InvalidPartOrder", "The list of parts was not in ascending order.")

@@ -1,4 +1,4 @@
-"""Asks the object store about the versioning of a bucket and the versions of one object."""
+"""Queries the object store for a bucket's versioning status and for the versions of one object."""
 
 from datetime import datetime
 from http import HTTPStatus
@@ -17,7 +17,7 @@ NULL_VERSION: Final = "null"
 VERSION_HEADER: Final = "x-amz-version-id"
 DELETE_MARKER_HEADER: Final = "x-amz-delete-marker"
 SEAWEEDFS_FOLDER_SUFFIX: Final = ".versions"
-"""SeaweedFS keeps all versions of an object but a ``null`` one with content in a folder whose name ends so."""
+"""SeaweedFS stores all versions of an object, except a ``null`` one with content, in a directory with this suffix."""
 MAX_LISTED_VERSIONS: Final = 1_000
 
 
@@ -38,7 +38,7 @@ async def read_versioning(store: ObjectStore, bucket: str) -> str:
 
 
 async def list_versions(store: ObjectStore, name: ObjectName, limit: int = MAX_LISTED_VERSIONS) -> list[StoredVersion]:
-    """Return the newest versions of an object; of SeaweedFS, those in its folder."""
+    """Return the newest versions of an object; for SeaweedFS, only those in its versions directory."""
     key, is_folder = stored_name(name.key), store.product is StoreProduct.SEAWEEDFS
     prefix = key + SEAWEEDFS_FOLDER_SUFFIX if is_folder else key
     query = f"versions&encoding-type=url&max-keys={limit}&prefix={quoted(prefix)}"
@@ -58,7 +58,7 @@ async def list_versions(store: ObjectStore, name: ObjectName, limit: int = MAX_L
 
 
 async def explain_missing(store: ObjectStore, name: ObjectName, error: StoreError) -> StoreError:
-    """Return the error of Amazon S3 for a failed read. SeaweedFS and Ceph do not say that they met a delete marker."""
+    """Return Amazon S3's error for a failed read. SeaweedFS and Ceph do not report that they hit a delete marker."""
     if error.code not in ("NoSuchKey", "NoSuchVersion") or store.product is StoreProduct.OTHER:
         return error
     for version in await list_versions(store, name, MAX_LISTED_VERSIONS if name.version else 1):

@@ -1,4 +1,4 @@
-"""Writes clients' objects to the object store, or refuses where the store would not keep what the request asks for."""
+"""Writes clients' objects to the object store, and rejects writes that the store would not honor."""
 
 from collections.abc import AsyncIterable, Mapping
 from typing import Final
@@ -34,13 +34,13 @@ async def write_object(
 async def require_stored(
     store: ObjectStore, name: ObjectName, headers: Mapping[str, str], response: ClientResponse, body: bytes
 ) -> None:
-    """Raise ServiceError unless the response is that of a write which readers will see."""
+    """Raise ServiceError unless the response shows a successful write that readers will see."""
     await store.require_written(place(name), headers, response, body)
     await require_visible(store, name, response.headers.get(VERSION_HEADER, ""))
 
 
 async def honours_conditions(store: ObjectStore, name: ObjectName) -> bool:
-    """Whether a PutObject of this object can have a condition."""
+    """Whether the object store evaluates a conditional PutObject of this object correctly."""
     if store.product is StoreProduct.SEAWEEDFS:
         return await can_evaluate_conditions(store, name)
     return store.product is not StoreProduct.CEPH or not await read_versioning(store, name.bucket)
@@ -62,7 +62,7 @@ def check_completion(store: ObjectStore, headers: Mapping[str, str]) -> None:
 
 
 def _check_metadata(store: ObjectStore, headers: Mapping[str, str]) -> None:
-    # The names are sealed with the object, so it could not be read under other ones.
+    # The names are sealed with the object, so it would be unreadable if the store changed them.
     if store.product is StoreProduct.CEPH and (names := [name for name in headers if "_" in name]):
         raise _refuse(store, f"changes the underscores in {names[0]}", "Use hyphens in the names of metadata.")
 

@@ -1,6 +1,6 @@
-"""Signature Version 4 of requests to Amazon S3: any method and path, in the Authorization header or in the URL.
+"""Signature Version 4 for S3 requests: any method and path, in the Authorization header or in a presigned URL.
 
-Paths are not normalized here, and a request may leave its payload unsigned. ``signed`` makes such signatures, for the
+Paths are not normalized here, and a request may leave its payload unsigned. ``Signer`` creates such signatures for the
 object store behind the storage service.
 """
 
@@ -26,12 +26,11 @@ SERVICE: Final = "s3"
 UNSIGNED: Final = "UNSIGNED-PAYLOAD"
 PAYLOAD: Final = "x-amz-content-sha256"
 WINDOW: Final = 900_000
-"""Milliseconds by which a client's clock may differ."""
 LONGEST_URL: Final = 604_800
-"""Seconds that a presigned URL may be valid for, as in Amazon S3."""
+"""Maximum validity of a presigned URL, as in Amazon S3."""
 _DIGITS: Final = len(str(LONGEST_URL))
 MOST_CHUNKS: Final = 1_000
-"""Limit for the chunks that are verified at once."""
+"""Limit on the chunks that are verified in one call."""
 _EMPTY: Final = sha256().hex()
 _SIGNATURE: Final = b"X-Amz-Signature"
 _ALWAYS_SIGNED: Final = "x-amz-"
@@ -40,26 +39,26 @@ _SAFE_IN_PATH: Final = "/-_.~"
 _SLASH: Final = re.compile(rb"%2[Ff]")
 _SPACE: Final = " \t"
 _SPACES: Final = re.compile(f"[{_SPACE}]+")
-"""Not all that Python takes for space: characters are bytes here, such as the second one of ``à`` in UTF-8."""
+"""Narrower than Python's whitespace: characters here stand for bytes, such as the second byte of ``à`` in UTF-8."""
 _TIMESTAMP: Final = "%Y%m%dT%H%M%SZ"
 _EXPECTED_REGION: Final = re.compile(r"The region '.*' is wrong; expecting '([a-z0-9-]+)'", re.DOTALL)
 
 
 class SignedChunks(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Successive chunks of a body, each signed together with the signature before it."""
+    """Consecutive chunks of a body. Each chunk's signature also covers the previous signature."""
 
     previous: str
-    """The signature before them: that of the request, or of the last chunk."""
+    """The signature before the first of these chunks: that of the request, or of the preceding chunk."""
     digests: Annotated[tuple[Bytes32, ...], msgspec.Meta(min_length=1, max_length=MOST_CHUNKS)]
     """SHA-256 of each chunk."""
     signature: str
-    """That of the last one."""
+    """The signature of the last of these chunks."""
     is_trailer: bool = False
-    """Whether it is one chunk with the trailing headers."""
+    """Whether this is the single chunk that holds the trailing headers."""
 
 
 class SignatureClaims(msgspec.Struct, frozen=True, gc=False):
-    """What a request says about its signature. Only ``verify`` makes it true."""
+    """The signature fields of an S3 request. They can be trusted only after ``verify``."""
 
     authorization: Authorization
     signature: bytes
@@ -67,9 +66,12 @@ class SignatureClaims(msgspec.Struct, frozen=True, gc=False):
     """The session token, if any."""
     timestamp: str
     readings: tuple[bytes, ...]
-    """The strings that may have been signed. Some clients sign an encoded slash as they send it, others a plain one."""
+    """The strings that the client may have signed.
+
+    Some clients sign an encoded slash as sent, others decode it first.
+    """
     payload: str
-    """The SHA-256 of the body in hexadecimal, or one of the words that S3 has in its place."""
+    """The SHA-256 of the body in hexadecimal, or a placeholder such as ``UNSIGNED-PAYLOAD``."""
     issued: int
     """Milliseconds since the Unix epoch."""
     is_url: bool
@@ -77,13 +79,13 @@ class SignatureClaims(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def string_to_sign(self) -> bytes:
-        """What was signed, once that is verified."""
+        """The string that was signed. Only meaningful after ``verify``."""
         return self.readings[0]
 
     def verified(self, key: Mac) -> "SignatureClaims":
-        """Return the claims with the reading that was signed, found in constant time for each.
+        """Verify the signature, and return the claims with only the candidate string that matched.
 
-        Raises ServiceError SignatureDoesNotMatch.
+        Each comparison takes constant time. Raises ServiceError SignatureDoesNotMatch.
         """
         for reading in self.readings[:-1]:
             with suppress(ServiceError):
@@ -131,11 +133,10 @@ def claimed(
     longest_url: int = LONGEST_URL,
     window: int = WINDOW,
 ) -> SignatureClaims:
-    """Make every check that needs no secret, and return the request's claims.
+    """Perform every check that needs no secret, and return the request's signature claims.
 
-    ``headers`` are by lower-case name, repeated ones joined by commas. ``longest_url`` limits the seconds that a
-    presigned URL may be valid for, and ``window`` the milliseconds since another request was signed. Raises
-    ServiceError with the code of Amazon S3.
+    ``headers`` are by lower-case name, with repeated ones joined by commas. ``max_url_seconds`` limits the validity of
+    a presigned URL, and ``max_age_ms`` the age of any other signature. Raises ServiceError with Amazon S3's error code.
     """
     parameters = dict(part.partition(b"=")[::2] for part in query.split(b"&") if part)
     if _SIGNATURE in parameters:
@@ -227,12 +228,12 @@ def _parsed(header: str) -> tuple[Authorization, bytes]:
 
 
 def wrong_region(named: str, expected: str) -> ServiceError:
-    """Return the error for a request that is signed for another region than it should."""
+    """Return the error for a request that is signed for the wrong region."""
     return ServiceError("AuthorizationHeaderMalformed", f"The region '{named}' is wrong; expecting '{expected}'")
 
 
 def expected_region(error: ServiceError) -> str:
-    """Return the region that a client should sign for, if the error is that of ``wrong_region``, and else nothing."""
+    """Return the correct region from a ``wrong_region_error``, or an empty string for any other error."""
     found = _EXPECTED_REGION.fullmatch(error.message or "")
     return "" if found is None or error.code != "AuthorizationHeaderMalformed" else found[1]
 
@@ -260,7 +261,7 @@ def _moment(timestamp: str) -> int:
 
 
 def _readings(method: str, path: bytes, *rest: Any) -> tuple[bytes, ...]:  # noqa: ANN401 - those of _string_to_sign
-    """Return the strings that the client of a request may have signed; raises as ``_string_to_sign`` does."""
+    """Return the strings that the client may have signed; raises as ``_build_string_to_sign`` does."""
     paths = dict.fromkeys((path, _SLASH.sub(b"/", path)))
     return tuple([_string_to_sign(method, one, *rest) for one in paths])
 
@@ -276,7 +277,7 @@ def _string_to_sign(
 ) -> bytes:
     """Return the string to sign.
 
-    Raises ServiceError AccessDenied if a header is not signed that decides what the request does.
+    Raises ServiceError AccessDenied if a header that affects the request is not signed.
     """
     signed = authorization.signed_headers
     unsigned = [name for name in headers if name.startswith(_ALWAYS_SIGNED) and name not in signed]
@@ -284,7 +285,7 @@ def _string_to_sign(
         raise ServiceError("AccessDenied", "There were headers present in the request which were not signed")
     if timestamp[:8] != authorization.date:
         raise ServiceError(
-            "AuthorizationHeaderMalformed", "The date of the credential scope is not that of the request."
+            "AuthorizationHeaderMalformed", "The date in the credential scope does not match the request's date."
         )
     canonical = "\n".join(
         (
@@ -302,7 +303,7 @@ def _string_to_sign(
 
 
 def _canonical_path(path: bytes) -> str:
-    """Return the path with every reserved character encoded, and slashes as they are written."""
+    """Return the path with every reserved character encoded, and slashes left as they were sent."""
     parts = _SLASH.split(path)
     return "%2F".join([quote_from_bytes(unquote_to_bytes(part), _SAFE_IN_PATH) for part in parts])
 
@@ -322,7 +323,7 @@ class Signer:
     """Signs requests to the object store. Owned by one thread."""
 
     def __init__(self, access_key_id: str, secret_access_key: str, region: str) -> None:
-        """Take the credentials that the object store knows."""
+        """Use these credentials of the object store."""
         self._access_key_id = access_key_id
         self._secret = secret_access_key
         self.region = region
@@ -333,7 +334,7 @@ class Signer:
     def signed(
         self, method: str, path: bytes, query: bytes, headers: Mapping[str, str], now: int, payload: str = UNSIGNED
     ) -> dict[str, str]:
-        """Return the headers with an authorization that covers them all. Their names must be in lower case."""
+        """Return the headers with an Authorization header that covers them all. Their names must be in lower case."""
         timestamp = datetime.fromtimestamp(now // 1000, UTC).strftime(_TIMESTAMP)
         if timestamp[:8] != self._day:
             self._day = timestamp[:8]

@@ -15,13 +15,13 @@ TERMINATOR: Final = "aws4_request"
 _SCOPE_PARTS: Final = 5
 SIGNATURE_LENGTH: Final = 64
 _LONGEST_ASYMMETRIC: Final = 144
-"""Hexadecimal digits of the longest signature of ECDSA on P-256 in DER."""
+"""Hexadecimal digits in the longest DER-encoded ECDSA P-256 signature."""
 _DIGITS: Final = b"0123456789abcdef"
 _ACCESS_KEY: Final = re.compile(r"[A-Za-z0-9_]{16,128}")
 _HEADER_NAME: Final = re.compile(r"[a-z0-9!#$%&'*+.^_`|~-]+")
 _KEYS: Final = ("Credential", "Signature", "SignedHeaders")
 _CACHED: Final = 64
-"""Limit for parsed scopes and header lists in the cache. Clients repeat theirs; few, because they can be long."""
+"""Limit on cached scopes and header lists. Clients repeat theirs; the limit is low because they can be long."""
 
 
 class Authorization(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -38,12 +38,12 @@ class Authorization(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     @property
     def is_asymmetric(self) -> bool:
-        """Whether the signature is of Version 4A. The region is that of a header then."""
+        """Whether the signature is of Version 4A, whose region comes from a separate header."""
         return self.algorithm == ASYMMETRIC
 
     @property
     def scope(self) -> str:
-        """Return the credential scope as it is signed."""
+        """The credential scope as it is signed."""
         region = "" if self.is_asymmetric else f"{self.region}/"
         return f"{self.date}/{region}{self.service}/{TERMINATOR}"
 
@@ -76,12 +76,12 @@ def parse(header: str) -> tuple[Authorization, bytes]:
 
 
 def is_signature(text: bytes) -> bool:
-    """Whether the text has the form of a signature."""
+    """Whether the bytes have the format of a Version 4 signature."""
     return len(text) == SIGNATURE_LENGTH and not text.translate(None, _DIGITS)
 
 
 def _is_asymmetric_signature(text: bytes) -> bool:
-    """Whether the text has the form of a signature of Version 4A, and not the length of one of Version 4."""
+    """Whether the bytes have the format of a Version 4A signature, and not the length of a Version 4 one."""
     fits = SIGNATURE_LENGTH < len(text) <= _LONGEST_ASYMMETRIC and len(text) % 2 == 0
     return fits and not text.translate(None, _DIGITS)
 
@@ -152,5 +152,5 @@ def signed_headers(text: str) -> tuple[str, ...]:
     """Return the names in a list of signed headers; raises ServiceError IncompleteSignatureException."""
     names = tuple(text.split(";"))
     if any(_HEADER_NAME.fullmatch(name) is None for name in names) or list(names) != sorted(set(names)):
-        raise _incomplete("'SignedHeaders' must be header names in lower case, sorted, each once.")
+        raise _incomplete("'SignedHeaders' must list lower-case header names, sorted and without duplicates.")
     return names

@@ -25,12 +25,12 @@ READ: Final = (
     "x-amz-target",
     "user-agent",
 )
-"""Headers that ``verification.claimed`` reads, in its order."""
+"""The headers that ``verification.parse_signed_request`` reads, in the order in which it unpacks them."""
 _SINGLE: Final = frozenset({*READ, "host", "content-type", "x-amz-region-set"}) - {"user-agent"}
 _CACHED: Final = 256
-"""Limit for parsed lists of header names in the cache. Clients repeat theirs, and front ends bound their length."""
+"""Limit on cached lists of header names. Clients repeat theirs, and front ends bound their length."""
 _SPACE: Final = ord(" ")
-"""As a number: ``in`` is five times as fast as with bytes."""
+"""An integer, because ``in`` is then five times as fast as with bytes."""
 
 
 def signed(
@@ -43,9 +43,9 @@ def signed(
     region: str,
     service: str,
 ) -> dict[str, str]:
-    """Return the headers of a POST request with its authorization, which covers them all.
+    """Return the headers of a POST request with an Authorization header that covers them all.
 
-    Names are in lower case; ``x-amz-date`` is among them.
+    Names must be in lower case, and must include ``x-amz-date``.
     """
     names = tuple(sorted(headers))
     timestamp = headers["x-amz-date"]
@@ -73,25 +73,25 @@ class SignedRequest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     names: bytes
     """Names of all headers as received, in lower case, joined by semicolons."""
     values: Values
-    """Of the headers, in the order of their names."""
+    """The header values, in the order of ``names``."""
     body_digest: Bytes32
     """SHA-256 of the body as received."""
 
 
 class Headers(msgspec.Struct, frozen=True, gc=False):
-    """Indexes of the headers in all requests with the same header names in the same order."""
+    """The positions of the headers, shared by all requests with the same header names in the same order."""
 
     names: tuple[str, ...]
     """As received."""
     places: dict[str, int]
-    """Index of each name in the result of ``each_once``."""
+    """Index of each name in the result of ``merge_repeated``."""
     read: Callable[[tuple[bytes | None, ...]], Any]
-    """Returns the headers in ``READ`` from those values, followed by None for missing ones."""
+    """Picks ``EXTRACTED_HEADERS`` from the merged values. The caller appends a None, which missing headers map to."""
 
     def each_once(self, values: Values) -> Values:
-        """Return one value for each name, joining those of a repeated header by commas as the canonical request does.
+        """Return one value per name, joining those of a repeated header with commas as the canonical request does.
 
-        Raises ServiceError InvalidSignatureException unless there is one for each name as received.
+        Raises ServiceError InvalidSignatureException unless there is one value for each received name.
         """
         if len(values) != len(self.names):
             raise mismatch()
@@ -105,10 +105,10 @@ class Headers(msgspec.Struct, frozen=True, gc=False):
 
 @lru_cache(_CACHED)
 def headers_of(names: bytes) -> Headers:
-    """Return the indexes of the headers with these names.
+    """Return the layout of the headers with these names.
 
-    Raises ServiceError IncompleteSignatureException if a header is repeated that must be unambiguous: another parser
-    could read another value than the signed one.
+    Raises ServiceError IncompleteSignatureException if a header that must be unambiguous is repeated: another parser
+    could read a different value from the signed one.
     """
     received = tuple(names.decode("latin-1").split(";")) if names else ()
     places: dict[str, int] = {}
@@ -142,7 +142,7 @@ class RequestTemplate(msgspec.Struct, frozen=True, gc=False):
 def template_of(authorization: Authorization, path: bytes, query: bytes, places: Mapping[str, int]) -> RequestTemplate:
     """Return the template of POST requests with these claims.
 
-    ``places`` has the index of every signed header; there are at least two.
+    ``indexes`` has the position of every signed header, of which there are at least two.
     """
     names = [_literal(name.encode("ascii")) for name in authorization.signed_headers]
     target = b"\n".join((b"POST", _canonical_path(path), _canonical_query(query)))

@@ -1,7 +1,7 @@
-"""The signature of a client that security modules verify themselves (``spec/signed-requests.md``).
+"""A client's signature that security modules verify themselves (``spec/signed-requests.md``).
 
-The authentication service copies it into the proof, with the headers that it covers. It can neither make one nor use it
-for another operation, body or region.
+The authentication service copies it into the proof, with the headers that it covers. That service can neither forge
+such a signature nor reuse it for another operation, body or region.
 """
 
 import re
@@ -19,14 +19,14 @@ from keystead.primitives import client_keys
 from keystead.primitives.digest import sha256
 
 _DAY: Final = 8
-"""Characters of the date in a timestamp."""
+"""Characters of the date at the start of a timestamp."""
 _ID: Final = 16
 _CONTROL: Final = re.compile(rb"[\x00-\x1f\x7f]")
 _NEEDED: Final = frozenset(("host", "x-amz-date", REGION_SET, "x-amz-target"))
 
 
 class ClientSignature(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A signature of Version 4A with all that it covers but the body. Nobody has verified it yet."""
+    """An unverified Version 4A signature, with everything that it covers except the body."""
 
     public: Annotated[bytes, msgspec.Meta(max_length=client_keys.SIZE)]
     """The client's public key."""
@@ -35,23 +35,23 @@ class ClientSignature(msgspec.Struct, frozen=True, array_like=True, gc=False):
     names: str
     """Names of the signed headers in lower case, sorted, joined by semicolons."""
     values: Values
-    """Of the signed headers, in this order."""
+    """The values of the signed headers, in the order of ``names``."""
 
 
 CODEC: Final[StrictCodec[ClientSignature]] = StrictCodec(ClientSignature, "the signature of a client")
 
 
 class VerifiedSignature(msgspec.Struct, frozen=True, gc=False):
-    """What a client signed, according to the signature alone."""
+    """The facts that a client's verified signature establishes on its own."""
 
     signer: bytes
     """SHA-256 of the public key."""
     id: bytes
-    """Tells this request from all others that the client signed, and from no copy of it."""
+    """Identifies the signed request. A replay has the same ID, and any other request has a different one."""
     action: str
     region: str
     expires: int
-    """When no module of any host accepts the signature any more, in milliseconds since the epoch."""
+    """The time after which no module on any host accepts the signature, in milliseconds since the epoch."""
     signed_at: int
     """The ``X-Amz-Date`` of the request in milliseconds: a whole second, by the client's clock."""
 
@@ -74,11 +74,11 @@ def verified(signature: ClientSignature, body_digest: bytes, now: int) -> Verifi
     try:
         signed = moment_of(timestamp, date)
     except ServiceError:
-        raise FormatError("the signature of a client has no valid time") from None
+        raise FormatError("the client signature has an invalid timestamp") from None
     if not -WINDOW <= now - signed <= WINDOW:
         raise ProofExpired("the client signed the request too long ago, or in the future")
     claims = Authorization(
-        access_key_id="",  # not signed: the public key says whose the signature is
+        access_key_id="",  # not signed: the public key identifies the signer
         date=date,
         region=region,
         service=KMS,
@@ -96,19 +96,19 @@ def verified(signature: ClientSignature, body_digest: bytes, now: int) -> Verifi
         id=sha256(text)[:_ID],
         action=action_of(headers["x-amz-target"].decode("latin-1")),
         region=region,
-        expires=signed + 2 * WINDOW,  # clocks of hosts that serve may differ by that much
+        expires=signed + 2 * WINDOW,  # the clocks of serving hosts may differ by one window
         signed_at=signed,
     )
 
 
 def _headers(signature: ClientSignature) -> dict[str, bytes]:
-    """Return the signed headers; raises FormatError unless they can be read in one way only."""
+    """Return the signed headers; raises FormatError unless they can be parsed in exactly one way."""
     try:
         names = signed_headers(signature.names)
     except ServiceError:
-        raise FormatError("the signature of a client has malformed names of headers") from None
+        raise FormatError("the client signature has malformed header names") from None
     if len(names) != len(signature.values) or not _NEEDED.issubset(names):
-        raise FormatError("the signature of a client lacks headers")
+        raise FormatError("the client signature does not cover all required headers")
     if any(map(_CONTROL.search, signature.values)):  # a line break would let one header pass for two
-        raise FormatError("the signature of a client has control characters")
+        raise FormatError("a header in the client signature contains control characters")
     return dict(zip(names, signature.values, strict=True))

@@ -1,4 +1,4 @@
-"""Verifies a request's signature: credential, service, time, and all headers that decide what the request does."""
+"""Verifies a request's signature: credential, service, time, and all headers that affect the request."""
 
 import re
 from binascii import unhexlify
@@ -21,9 +21,8 @@ KMS: Final = "kms"
 STS: Final = "sts"
 IAM: Final = "iam"
 MAX_TEMPLATES: Final = 4_096
-"""Limit for the cache."""
 _MAX_CACHED_SIZE: Final = 1_024
-"""Limit in bytes for a cache key. Longer headers are parsed each time, so that they fill no memory."""
+"""Longer headers are parsed on every request, so that they cannot fill the memory."""
 _SIGNATURE_FIELD: Final = b"Signature="
 _TARGET: Final = "x-amz-target"
 _ALWAYS_SIGNED: Final = MappingProxyType(
@@ -31,14 +30,13 @@ _ALWAYS_SIGNED: Final = MappingProxyType(
 )
 """By service."""
 REGION_SET: Final = "x-amz-region-set"
-"""The header in which Signature Version 4A has the region."""
+"""The header that carries the region in Signature Version 4A."""
 _SIGNED_BY_VERSION_4A: Final = ("x-amz-date", REGION_SET)
 WINDOW: Final = 300_000
-"""Milliseconds by which a client's clock may differ."""
 _TIMESTAMP: Final = "%Y%m%dT%H%M%SZ"
 _BASIC_FORMAT: Final = re.compile(r"[0-9]{8}T[0-9]{6}Z")
 _CACHED: Final = 64
-"""Limit for parsed timestamps in the cache. Requests of one second have the same one."""
+"""All requests within one second have the same timestamp."""
 
 
 class RequestTemplates:
@@ -80,7 +78,7 @@ class RequestTemplates:
             _check_signed_headers(authorization.signed_headers, places, _SIGNED_BY_VERSION_4A)
             region = headers.each_once(request.values)[places[REGION_SET]].decode("latin-1")
             authorization = _in_region(authorization, region, self._regions)
-            if request.query:  # the modules know of none
+            if request.query:  # the security modules verify the signature with an empty query
                 raise _invalid("A request that is signed with Signature Version 4A must have no query.")
         # The request itself determines its service, so that no signature for one service is valid for the other.
         service = KMS if _TARGET in places else self._service
@@ -100,7 +98,7 @@ def _invalid(message: str) -> ServiceError:
 def _in_region(authorization: Authorization, region: str, regions: frozenset[str]) -> Authorization:
     if region not in regions:
         raise _invalid(
-            f"X-Amz-Region-Set must be one region that this service has, not '{region}'. "
+            f"X-Amz-Region-Set must be exactly one region that this service serves, not '{region}'. "
             "Set AWS_SIGV4A_SIGNING_REGION_SET to it."
         )
     return replace(authorization, region=region)
@@ -126,7 +124,7 @@ def _check_signed_headers(signed: Collection[str], sent: Collection[str], always
 
 
 class Claimed(msgspec.Struct, frozen=True, gc=False):
-    """A request that passed all checks but that of the signature."""
+    """A request that has passed every check except that of the signature itself."""
 
     template: RequestTemplate
     signature: bytes
@@ -171,7 +169,7 @@ def verify(claim: Claimed, key: Mac) -> None:
 
 
 def verify_asymmetric(claim: Claimed, public: bytes) -> None:
-    """Verify a signature of Version 4A by the client's public key; raises ServiceError InvalidSignatureException."""
+    """Verify a Version 4A signature with the client's public key; raises ServiceError InvalidSignatureException."""
     text = claim.template.string_to_sign(claim.timestamp, claim.values, claim.body_digest)
     try:
         client_keys.verify(public, text, unhexlify(claim.signature))
@@ -185,9 +183,9 @@ def _incomplete(message: str) -> ServiceError:
 
 @lru_cache(_CACHED)
 def moment_of(timestamp: bytes | None, date: str) -> int:
-    """Return milliseconds since the epoch of an ISO 8601 time in basic format, UTC, on the day of the scope.
+    """Parse a UTC time in ISO 8601 basic format into milliseconds since the epoch.
 
-    Raises ServiceError.
+    Raises ServiceError if it is missing, malformed, or not on the date of the credential scope.
     """
     if timestamp is None:
         raise _incomplete("Authorization header requires existence of either a 'X-Amz-Date' or a 'Date' header.")
