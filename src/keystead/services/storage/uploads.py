@@ -263,8 +263,7 @@ class Uploads:
         await self._customers.permit(received)
         target, asked = received.parsed.target, received.parsed.parameters
         query = "&".join(f"{name}={quoted(value)}" for name, value in sorted(asked.items()) if name != "x-id")
-        response, answer = await self._store.read("GET", place(target), query)
-        require_success(response, answer)
+        answer = await self._send_list_parts(target, query)
         shown = [
             (element.tag.rpartition("}")[2], element.text or "")
             for element in parse_document(answer)
@@ -283,6 +282,14 @@ class Uploads:
             for part, size, modified in _parts_in(answer)
         ]
         return xml_answer(document("ListPartsResult", [("Key", target.key), *shown, *parts]))
+
+    async def _send_list_parts(self, target: ObjectName, query: str) -> bytes:
+        """Return the body of the object store's ListParts response; raises ServiceError."""
+        response, body = await self._store.read("GET", place(target), query)
+        if response.status == HTTPStatus.NOT_FOUND:  # Ceph reports a missing upload as NoSuchKey
+            raise _no_upload()
+        require_success(response, body)
+        return body
 
     async def _original(self, target: ObjectName, upload: str) -> Original:
         """Return the envelope metadata that an upload was created with; raises ServiceError NoSuchUpload."""
@@ -304,8 +311,7 @@ class Uploads:
         marker: str | None = "0"
         while marker is not None:
             query = f"part-number-marker={marker}&uploadId={quoted(upload)}"
-            response, answer = await self._store.read("GET", place(target), query)
-            require_success(response, answer)
+            answer = await self._send_list_parts(target, query)
             sizes |= {part: size for part, size, _ in _parts_in(answer)}
             root = parse_document(answer)
             marker = root.findtext("{*}NextPartNumberMarker") if root.findtext("{*}IsTruncated") == "true" else None
