@@ -210,7 +210,10 @@ class ObjectReader:
 
     async def _open(self, found: Found, start: int, end: int) -> aiohttp.ClientResponse:
         """Open a ciphertext range of exactly this stored object; raises Replaced if it is gone."""
-        given = {"range": f"bytes={start}-{end - 1}", "if-match": found.etag}
+        given = {"range": f"bytes={start}-{end - 1}"}
+        # A version with an ID is never replaced, and SeaweedFS 4.18 would test the condition on the current version.
+        if found.name.version in ("", "null"):
+            given["if-match"] = found.etag
         response = await self._store.send("GET", place(found.name), version_query(found.name), given)
         if response.status != HTTPStatus.PARTIAL_CONTENT:
             answer = await read_whole(response)

@@ -69,6 +69,26 @@ def test_only_enabled_rules_with_tags_have_a_tag_filter():
     ]
 
 
+class StoreThatTestsTheCurrentVersion(SimObjectStore):
+    """Compares If-Match with a newer version whenever a request names a version, as SeaweedFS 4.18 does."""
+
+    async def _answer(self, method, name, query, headers, body):
+        if "versionId=" in query and "if-match" in headers:
+            return StoreResponse(412)
+        return await super()._answer(method, name, query, headers, body)
+
+
+def test_an_earlier_version_is_read_and_copied_without_a_condition():
+    async def scenario(installation):
+        entries, installation.store = installation.store.entries, StoreThatTestsTheCurrentVersion(Random(1))
+        installation.store.entries = entries
+        assert (await installation.call("GET", "/bucket/old?versionId=1", {"range": "bytes=0-1"})).status == 206
+        copy = await installation.call("PUT", "/bucket/new", {"x-amz-copy-source": "/bucket/old?versionId=1"})
+        assert copy.status == 200
+
+    within(scenario)
+
+
 class StoreWithLateRule(SimObjectStore):
     """Gets a lifecycle rule right after it was first asked for its rules."""
 
