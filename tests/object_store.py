@@ -1,4 +1,4 @@
-"""An object store that is not Keystead's own, for buckets on another machine."""
+"""An external S3 object store, for tests that need buckets on another machine."""
 
 import json
 from collections.abc import Iterator
@@ -15,7 +15,7 @@ PORT = 9000
 
 @contextmanager
 def running_object_store(folder: Path, address: str) -> Iterator[None]:
-    """Run SeaweedFS in a new folder, at an address of a network that the test has made. It answers seconds later."""
+    """Run SeaweedFS in a new directory, on an address of a network that the test created. It responds seconds later."""
     folder.mkdir()
     admin = {"name": "a", "credentials": [{"accessKey": ACCESS_KEY, "secretKey": SECRET}], "actions": ["Admin"]}
     (folder / "s3.json").write_text(json.dumps({"identities": [admin]}))

@@ -1,14 +1,14 @@
-"""The recipe of the storage service."""
+"""Entry point of the storage service."""
 
 import asyncio
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from logging import Handler, Logger, LogRecord
 from pathlib import Path
 from socket import socket
 from ssl import SSLContext
-from typing import Final
+from typing import Final, TypeAlias
 
 from aiohttp.http_exceptions import HttpProcessingError
 from aiohttp.web import Server
@@ -18,6 +18,7 @@ from keystead.bootstrap.served_region import ServedRegion, require_repository, s
 from keystead.bootstrap.serving import Log, run, until_stopped
 from keystead.bootstrap.watched import watched
 from keystead.core import metrics
+from keystead.core.ports import Clock
 from keystead.core.protocols.authentication import StorageBatch
 from keystead.core.protocols.monitoring import Report
 from keystead.host import other_hosts, request_quotas, role_configuration, system
@@ -34,19 +35,21 @@ from keystead.services.storage.new_keys import WrittenByOthers
 from keystead.services.storage.object_store import ObjectStore
 from keystead.services.storage.recent import RecentObjects
 from keystead.services.storage.records import BucketRecords
-from keystead.services.storage.renewal import RecordRenewal
+from keystead.services.storage.renewal import RecordRenewal, Renew
 from keystead.services.storage.sweep import Sweeper
-from keystead.transport import authentication_client, unix
+from keystead.transport import unix
+from keystead.transport.authentication_client import AuthenticationClient
 from keystead.transport.record_renewal_client import renew_records
 
+_BackgroundTask: TypeAlias = Coroutine[object, object, None]
 _LONGEST_LINE: Final = 32_768
-"""Bytes of a request line or header: presigned URLs have session tokens in them."""
+"""Limit for a request line or header. It is high because presigned URLs contain session tokens."""
 _LAST_REQUESTS: Final = 30.0
-"""Seconds in which requests may end when the service stops."""
+"""How long requests in flight may continue when the service stops."""
 
 
 class _Failures(Handler):
-    """Tells the kind of an internal error, and nothing of what clients do wrong: aiohttp would log what they sent."""
+    """Logs only the type of an internal error, and no client errors, for which aiohttp would log the request data."""
 
     def __init__(self, report: Callable[[str, str], None]) -> None:
         super().__init__()
@@ -60,8 +63,7 @@ class _Failures(Handler):
 
 
 def _failures(report: Callable[[str, str], None]) -> Logger:
-    """Return the logger of the HTTP server."""
-    logger = Logger("storage")  # noqa: LOG001 - it is this server's alone, and has no parent that would write more
+    logger = Logger("storage")  # noqa: LOG001 - private to this server, with no parent that would log more
     logger.addHandler(_Failures(report))
     return logger
 
@@ -75,10 +77,8 @@ def serve(config: Path) -> int:
     identity = configured.operator_identity(configuration.operator_key)
     clock, randomness, network = system.HostClock(), SystemRandomness(), unix.UnixNetwork()
     log = Log("storage", clock)
-    signer = read_signer(Path(configuration.object_store_credentials), configuration.object_store_region)
-    folder = configuration.object_store_folder
-    store = ObjectStore(configuration.object_store, signer, clock, partial(room, Path(folder)) if folder else None)
-    authentication = authentication_client.AuthenticationClient(
+    store = _create_store_client(configuration, clock)
+    authentication = AuthenticationClient(
         network,
         configuration.authentication,
         identity.operator,
@@ -87,32 +87,68 @@ def serve(config: Path) -> int:
         StorageBatch,
     )
     domains = configured.pinned_domains(configuration.regions)
-    for one in configuration.regions:
-        asyncio.run(require_repository(one.repository))
-    served = [serve_region(one, domains, identity, network, clock, randomness) for one in configuration.regions]
-    quotas = request_quotas.rates(configuration.request_quotas, 1)
-    admission = Admission(clock, quotas)
-    executions = {
-        one.region: one.execution(admission, randomness, writer=WrittenByOthers(one.reader)) for one in served
-    }
-    keys = ModuleKeys(admission, executions)
-    levels = [SqlLevelRepository(region.database) for region in served]
-
-    async def level() -> int:
-        return min([await one.level() for one in levels])
-
+    for region in configuration.regions:
+        asyncio.run(require_repository(region.repository))
+    regions = [serve_region(region, domains, identity, network, clock, randomness) for region in configuration.regions]
     application = Application(
         store,
         authentication,
-        keys,
+        _create_key_service(configuration, regions, clock, randomness),
         clock,
         randomness,
         configuration.domain_name,
-        level,
+        partial(_read_format_level, [SqlLevelRepository(region.database) for region in regions]),
         log.request_failed,
     )
-    server = partial(
-        Server,
+    renew = partial(renew_records, network, configuration.authentication, identity)
+    background_tasks = [
+        *_create_maintenance_tasks(store, renew, clock, log),
+        *_create_connection_tasks(config, regions, authentication, log),
+    ]
+    if certificate is not None:
+        log_renewal, log_failure = partial(log.info, "certificate_renewed"), log.reporter("certificate_not_followed")
+        background_tasks.append(configured.follow_certificate(certificate, log_renewal, log_failure))
+    with open_listener(configuration.listener, configuration.host, configuration.port) as listener:
+        monitoring = watched(
+            partial(_build_monitoring_report, application, regions, authentication),
+            clock,
+            configuration.monitoring,
+            configuration.metrics_port,
+            group_may_connect=configuration.group_may_connect,
+        )
+        tls = None if certificate is None else certificate.context
+        create_server = partial(_create_http_server, application, log)
+        run(_serve(create_server, store, background_tasks, regions, monitoring, listener, tls))
+    return 0
+
+
+def _create_store_client(configuration: role_configuration.StorageConfiguration, clock: Clock) -> ObjectStore:
+    signer = read_signer(Path(configuration.object_store_credentials), configuration.object_store_region)
+    directory = configuration.object_store_folder
+    return ObjectStore(configuration.object_store, signer, clock, partial(room, Path(directory)) if directory else None)
+
+
+def _create_key_service(
+    configuration: role_configuration.StorageConfiguration,
+    regions: Sequence[ServedRegion],
+    clock: Clock,
+    randomness: SystemRandomness,
+) -> ModuleKeys:
+    admission = Admission(clock, request_quotas.rates(configuration.request_quotas, 1))
+    executions = {
+        served.region: served.execution(admission, randomness, writer=WrittenByOthers(served.reader))
+        for served in regions
+    }
+    return ModuleKeys(admission, executions)
+
+
+async def _read_format_level(repositories: Sequence[SqlLevelRepository]) -> int:
+    """Return the lowest format level of all regions."""
+    return min([await repository.level() for repository in repositories])
+
+
+def _create_http_server(application: Application, log: Log) -> Server:
+    return Server(
         application,
         max_line_size=_LONGEST_LINE,
         max_field_size=_LONGEST_LINE,
@@ -120,57 +156,53 @@ def serve(config: Path) -> int:
         auto_decompress=False,
         logger=_failures(log.request_failed),
     )
-    use_modules = configured.use_in_each_region({region.region: region.pool for region in served})
 
-    def use(found: role_configuration.StorageConfiguration) -> None:
-        use_modules(found)
-        authentication.use(found.authentication, found.remote_authentication)
 
-    async def monitoring_report() -> Report:
-        answers = [await region.pool.answers() for region in served]
-        problem = "" if all(answers) else "no module of a region answers"
-        samples = [
-            *(metrics.REQUESTS.sample(count, *labels) for labels, count in application.served.items()),
-            *authentication.samples(),
-        ]
-        return Report(problem, tuple(samples))
-
-    renewal = RecordRenewal(
-        store,
-        BucketRecords(store, RecentObjects(store, clock)),
-        partial(renew_records, network, configuration.authentication, identity),
-    )
-    lasting = [
+def _create_maintenance_tasks(store: ObjectStore, renew: Renew, clock: Clock, log: Log) -> list[_BackgroundTask]:
+    """Return the tasks that reseal bucket records and sweep the system bucket."""
+    renewal = RecordRenewal(store, BucketRecords(store, RecentObjects(store, clock)), renew)
+    return [
         renewal.run(log.reporter("bucket_records_not_renewed")),
         Sweeper(store, clock).run(log.reporter("sweep_failed")),
-        *(region.pool.run() for region in served),
-        *(region.follow_standbys(log) for region in served),
-        authentication.run(),
-        *(follow(region.domain, log.reporter("domain_directory_not_followed")) for region in served),
-        configured.follow_modules(
-            config, role_configuration.StorageConfiguration, use, log.reporter("configuration_not_followed")
-        ),
     ]
-    if certificate is not None:
-        renewed = partial(log.info, "certificate_renewed")
-        lasting.append(configured.follow_certificate(certificate, renewed, log.reporter("certificate_not_followed")))
-    with open_listener(configuration.listener, configuration.host, configuration.port) as listener:
-        reporting = watched(
-            monitoring_report,
-            clock,
-            configuration.monitoring,
-            configuration.metrics_port,
-            group_may_connect=configuration.group_may_connect,
-        )
-        context = None if certificate is None else certificate.context
-        run(_serve(server, store, lasting, served, reporting, listener, context))
-    return 0
+
+
+def _create_connection_tasks(
+    config: Path, regions: Sequence[ServedRegion], authentication: AuthenticationClient, log: Log
+) -> list[_BackgroundTask]:
+    """Return the tasks that maintain the connections to other services, and reload their addresses."""
+    update_modules = configured.use_in_each_region({served.region: served.pool for served in regions})
+
+    def apply_configuration(reloaded: role_configuration.StorageConfiguration) -> None:
+        update_modules(reloaded)
+        authentication.use(reloaded.authentication, reloaded.remote_authentication)
+
+    log_failure = log.reporter("configuration_not_followed")
+    return [
+        *(region.pool.run() for region in regions),
+        *(region.follow_standbys(log) for region in regions),
+        authentication.run(),
+        *(follow(region.domain, log.reporter("domain_directory_not_followed")) for region in regions),
+        configured.follow_modules(config, role_configuration.StorageConfiguration, apply_configuration, log_failure),
+    ]
+
+
+async def _build_monitoring_report(
+    application: Application, regions: Sequence[ServedRegion], authentication: AuthenticationClient
+) -> Report:
+    reachable = [await region.pool.answers() for region in regions]
+    problem = "" if all(reachable) else "no module of a region answers"
+    samples = [
+        *(metrics.REQUESTS.sample(count, *labels) for labels, count in application.served.items()),
+        *authentication.samples(),
+    ]
+    return Report(problem, tuple(samples))
 
 
 async def _serve(
     make_server: Callable[[], Server],
     store: ObjectStore,
-    lasting: Iterable[Coroutine[object, object, None]],
+    lasting: Iterable[_BackgroundTask],
     served: Iterable[ServedRegion],
     reporting: AbstractAsyncContextManager[None],
     listener: socket,
@@ -183,7 +215,7 @@ async def _serve(
         serving = await asyncio.get_running_loop().create_server(server, sock=listener, ssl=context, backlog=1024)
         await until_stopped()
         serving.close()
-        server.pre_shutdown()  # closes idle connections, which would otherwise last as long as requests may
+        server.pre_shutdown()  # closes idle connections, which would otherwise stay until the timeout
         await server.shutdown(_LAST_REQUESTS)
         for task in running:
             task.cancel()

@@ -97,7 +97,7 @@ class BucketClient:
 
 
 def _normalize(response: Members) -> Members:
-    """Drop what says the same as an absent member, and turn the entries of listings into tuples."""
+    """Drop members whose value means the same as their absence, and turn the entries of listings into tuples."""
     members = response | response.pop("CopyObjectResult", {}) | response.pop("CopyPartResult", {})
     for name in ("ResponseMetadata", "CopyObjectResult", "CopyPartResult", "ServerSideEncryption", "AcceptRanges"):
         members.pop(name, None)

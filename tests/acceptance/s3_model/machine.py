@@ -1,6 +1,6 @@
 """The state machine that chooses random histories.
 
-Hypothesis chooses the kind of each step and a seed for its details. It never sees what the store answered, so it can
+Hypothesis chooses the kind of each step and a seed for its details. It never sees the store's responses, so it can
 replay and shorten a history although ids differ and races end differently.
 """
 
@@ -47,15 +47,15 @@ class BucketMachine(RuleBasedStateMachine):
         self._steps = 0
         self._has_failed = False
 
-    @initialize(dice=_DICE)
-    def create_bucket(self, dice: Random) -> None:
-        has_object_lock = dice.random() < 0.2
+    @initialize(rng=_DICE)
+    def create_bucket(self, rng: Random) -> None:
+        has_object_lock = rng.random() < 0.2
         self._weights |= {"lock": 5 * has_object_lock}
-        for group in dice.sample(_OPTIONAL_STEPS, dice.choice((1, 1, 2, 3))):
+        for group in rng.sample(_OPTIONAL_STEPS, rng.choice((1, 1, 2, 3))):
             self._weights |= group
-        self._keys = dice.sample(KEYS, dice.randint(1, len(KEYS)))
+        self._keys = rng.sample(KEYS, rng.randint(1, len(KEYS)))
         self._history = History(self._target, has_object_lock=has_object_lock)
-        if has_object_lock and dice.random() < 0.3:
+        if has_object_lock and rng.random() < 0.3:
             retention = {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 1}}
             configuration = {"ObjectLockEnabled": "Enabled", "Rule": retention}
             self._history.call("put_object_lock_configuration", ObjectLockConfiguration=configuration)

@@ -159,7 +159,7 @@ class RandomRequests:
         return self._dice.choice(("GOVERNANCE", "GOVERNANCE", "COMPLIANCE"))
 
     def _description(self) -> Members:
-        """Return what a request may say about the object that it makes."""
+        """Return random headers, metadata, tags, KMS key and locks for a new object."""
         arguments: Members = {}
         for name, values in _HEADER_VALUES.items():
             arguments |= self._maybe(0.25, **{name: self._dice.choice(values)})

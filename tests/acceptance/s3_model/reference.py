@@ -39,7 +39,7 @@ class Version:
     etag: str | None = None
     headers: Members = field(default_factory=dict)
     tags: dict[str, str] = field(default_factory=dict)
-    first_tags: dict[str, str] = field(default_factory=dict)
+    original_tags: dict[str, str] = field(default_factory=dict)
     kms_key: str = ""
     lock_mode: str | None = None
     locked_until: datetime | None = None
@@ -77,7 +77,7 @@ class LifecycleRule:
 
 def misleads(rules: list[LifecycleRule], key: str, version: Version) -> bool:
     """Whether a store that only knows the tags that a version was stored with would apply a rule wrongly."""
-    return any(rule.matches(key, version.tags) != rule.matches(key, version.first_tags) for rule in rules)
+    return any(rule.matches(key, version.tags) != rule.matches(key, version.original_tags) for rule in rules)
 
 
 def is_conditional(request: Members) -> bool:
@@ -140,7 +140,7 @@ class Bucket:
             if version_id in (NULL, *(other.id for other in self.versions(key))):
                 version_id = "a new version id"  # which no response matches
         self._remove(key, NULL if version_id == NULL else None)
-        self.objects[key] = [replace(version, id=version_id, first_tags=version.tags), *self.versions(key)]
+        self.objects[key] = [replace(version, id=version_id, original_tags=version.tags), *self.versions(key)]
         return None if version_id == NULL else version_id
 
     def _remove(self, key: str, version_id: str | None) -> None:
@@ -196,7 +196,7 @@ class Bucket:
         response = self._write(request, replace(copy, content=source.content))
         # Keystead keeps such an object in the store, unless a lifecycle rule has to see the new tags.
         if is_in_place and not misleads(self.rules, request["Key"], replace(source, tags=copy.tags)):
-            self._update(request["Key"], self.find(request["Key"]), first_tags=source.first_tags)
+            self._update(request["Key"], self.find(request["Key"]), original_tags=source.original_tags)
         return response
 
     def is_in_place(self, request: Members) -> bool:

@@ -1,6 +1,6 @@
-"""Where the storage service may differ from Amazon S3, as ``docs/reference/object-storage.md`` says.
+"""Where the storage service may differ from Amazon S3, as ``docs/reference/object-stores.md`` says.
 
-It may refuse these requests and no others, so a service that refuses too much fails as well.
+It may reject these requests and no others, so a service that rejects too much also fails.
 """
 
 import re
@@ -121,7 +121,7 @@ def absorb_unlisted_parts(model: Bucket, store: str, request: Request, response:
 
 
 def tolerate(model: Bucket, store: str, request: Request, response: Response) -> tuple[Request, Response]:
-    """Return what Amazon S3 would have been asked and answered, where a store differs without harm."""
+    """Return the equivalent Amazon S3 request and response, where a store differs harmlessly."""
     arguments = request.arguments
     if response.error:
         return request, response

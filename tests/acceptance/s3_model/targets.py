@@ -1,4 +1,4 @@
-"""The real things that the model is compared with: a storage service in front of an object store."""
+"""The real systems that the model is compared with: a storage service in front of an object store."""
 
 import json
 import subprocess
