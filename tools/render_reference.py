@@ -55,73 +55,73 @@ without it, the [systemd units](../../deploy/systemd/README.md) show how they ar
 _OBJECT_STORAGE: Final = """\
 # Object storage
 
-What the storage service offers of Amazon S3. How to use it is on [another page](../how-to/store-objects.md), how it works in the
-[specification](../../spec/storage-service.md).
+The Amazon S3 operations that the storage service supports. See [Store objects](../how-to/store-objects.md) for how to use it, and the
+[specification](../../spec/storage-service.md) for how it works.
 
 | Operation | Permission | Use of the KMS key |
 | --- | --- | --- |
 """  # noqa: E501 - a line of a page
 _AFTER_OPERATIONS: Final = """
-Permissions ending in `Version` apply if a request names a version. CopyObject and UploadPartCopy also need s3:GetObject on their source, and GetObjectAttributes needs it, too.
-A copy with new metadata (`x-amz-metadata-directive: REPLACE`) also needs the permission to decrypt with the key of its source.
+Permissions ending in `Version` apply if a request names a version. CopyObject and UploadPartCopy also need s3:GetObject on their source. GetObjectAttributes also needs s3:GetObject.
+A copy with new metadata (`x-amz-metadata-directive: REPLACE`) also needs permission to decrypt with the source's KMS key.
 CreateBucket with tags also needs s3:PutBucketTagging.
-To copy an object with its tags takes s3:GetObjectTagging there and s3:PutObjectTagging, too.
-RewrapObject is Keystead's own: `POST /BUCKET/KEY?rewrap`, or `keystead objects rewrap`.
+Copying an object with its tags also needs s3:GetObjectTagging on the source and s3:PutObjectTagging on the destination.
+RewrapObject is a Keystead extension: `POST /BUCKET/KEY?rewrap`, or `keystead objects rewrap`.
 A policy that denies s3:UpdateObjectEncryption, or s3:*, also denies it. It cannot move a locked version to another key.
 
 ## Conditions
 
-Policies of buckets, users, roles and accounts can test these condition keys:
+Bucket policies and the policies of users, roles and accounts can use these condition keys:
 
 | Condition keys | Value |
 | --- | --- |
-| `s3:x-amz-server-side-encryption`, `s3:x-amz-server-side-encryption-aws-kms-key-id`, `s3:x-amz-acl`, `s3:x-amz-copy-source`, `s3:x-amz-metadata-directive`, `s3:x-amz-storage-class`, `s3:x-amz-content-sha256`, `s3:if-match`, `s3:if-none-match` | the header of the request. Parts of an upload are encrypted as the upload, and have its access control list; name the key by its ARN |
-| `s3:prefix`, `s3:delimiter`, `s3:max-keys`, `s3:VersionId` | the parameter, or the version that a copy or a list to delete names |
+| `s3:x-amz-server-side-encryption`, `s3:x-amz-server-side-encryption-aws-kms-key-id`, `s3:x-amz-acl`, `s3:x-amz-copy-source`, `s3:x-amz-metadata-directive`, `s3:x-amz-storage-class`, `s3:x-amz-content-sha256`, `s3:if-match`, `s3:if-none-match` | the request header. Parts inherit the encryption and the ACL of their multipart upload; name the KMS key by its ARN |
+| `s3:prefix`, `s3:delimiter`, `s3:max-keys`, `s3:VersionId` | the query parameter, or the version ID in a copy source or a DeleteObjects entry |
 | `s3:ResourceAccount`, `aws:ResourceAccount` | the bucket's owner |
 | `s3:authType`, `s3:signatureAge`, `s3:signatureversion` | the signature |
-| `s3:TlsVersion` | `1.2` over TLS, also if the client has a newer version |
-| `aws:SecureTransport`, `aws:SourceIp`, `aws:UserAgent`, `aws:Referer` | the connection, and what the client says without signing it |
+| `s3:TlsVersion` | `1.2` over TLS, even if the client uses a newer version |
+| `aws:SecureTransport`, `aws:SourceIp`, `aws:UserAgent`, `aws:Referer` | the connection, and headers that the client does not have to sign |
 | `aws:PrincipalArn`, `aws:PrincipalAccount`, `aws:PrincipalType`, `aws:PrincipalTag/NAME`, `aws:PrincipalIsAWSService`, `aws:ViaAWSService`, `aws:userid`, `aws:username`, `aws:MultiFactorAuthPresent`, `aws:MultiFactorAuthAge`, `aws:TokenIssueTime`, `aws:SourceIdentity`, `kms:CallerAccount` | the caller |
-| `aws:CurrentTime`, `aws:EpochTime`, `aws:RequestedRegion` | time and region; for CreateBucket the region in which the bucket is made |
+| `aws:CurrentTime`, `aws:EpochTime`, `aws:RequestedRegion` | time and region; for CreateBucket the region in which the bucket is created |
 
-Keys about what does not exist here, such as access points, `aws:SourceVpce` or `aws:PrincipalOrgID`, are absent from every request.
+Keys for features that Keystead does not have, such as access points, `aws:SourceVpce` or `aws:PrincipalOrgID`, are absent from every request.
 
-Other keys of Amazon S3, such as `s3:ExistingObjectTag/NAME`, cannot be judged. So a bucket policy with one is refused, and in the policies of
-users, roles and accounts a statement with one allows nothing and denies everything else that it matches. `keystead principal check` lists
+Other S3 condition keys, such as `s3:ExistingObjectTag/NAME`, cannot be evaluated. A bucket policy that uses one is rejected. In the policies of users, roles
+and accounts, an Allow with such a key allows nothing, and a Deny applies as if that condition were absent. `keystead principal check` lists
 such policies.
 
-## Not offered
+## Not supported
 
-All else is answered with `NotImplemented`, and never ignored:
+Everything else fails with `NotImplemented`, and is never silently ignored:
 
-| | |
+| Feature | Notes |
 | --- | --- |
-| Encryption with keys that clients send (SSE-C), in two layers, or with an encryption context of the client | every object is encrypted with a KMS key (`aws:kms`); `AES256` means the bucket's default key |
-| Access control lists | only `private` and what means the same; use policies |
-| Uploads by HTML forms, S3 Select, torrents, websites, storage classes for archives (`GLACIER`, `DEEP_ARCHIVE`) in uploads and lifecycle rules, S3 Express | |
-| Signature Version 2, also in URLs | boto3 makes such URLs unless it is told otherwise: `Config(signature_version="s3v4")` |
-| `x-amz-` headers that would limit a request, such as `x-amz-mfa` | ignoring them would pass over the limit |
+| Customer-provided keys (SSE-C), dual-layer encryption, and a client's own encryption context | every object is encrypted with a KMS key (`aws:kms`); `AES256` means the bucket's default key |
+| Access control lists | only `private` and equivalent canned ACLs are accepted; use policies instead |
+| HTML form uploads, S3 Select, torrents, website hosting, archive storage classes (`GLACIER`, `DEEP_ARCHIVE`) in uploads and lifecycle rules, S3 Express | |
+| Signature Version 2, including presigned URLs | boto3 creates such URLs unless you configure it: `Config(signature_version="s3v4")` |
+| `x-amz-` headers that would restrict a request, such as `x-amz-mfa` | ignoring them would bypass the restriction |
 
 ## Differences
 
-| | |
+| Topic | How it differs from Amazon S3 |
 | --- | --- |
-| Size of names | 1,024 bytes, in which `/`, `.`, `[` and `\\` count twice |
-| Parts of an upload | 9,999 |
-| ETag | that of the encrypted object; `-0` at its end tells clients that it is not the MD5 of the content |
-| Checksums | verified when objects are stored, and not returned, also not by GetObjectAttributes; what is read is verified by its encryption. Those with which a client completes an upload are verified once the upgrade from version 0.2.0 is finished |
-| Owners in listings | left out |
-| Names with control characters | lists of objects have them. If the object store is SeaweedFS, lists of versions and uploads have `�` for these characters, and a page of versions that ends with such a name makes the next one leave out others: do not use these names in buckets with versions |
-| Versions that were stored while versions were suspended | may come last if the versions of their object fill more than one page |
-| Versions, conditional requests, lifecycle, Object Lock | as the object store behind the service has them. What it would do wrongly [is refused](object-stores.md), such as a change of tags that its lifecycle rules would not see |
-| Lifecycle rules with the object store of `keystead up` | carried out once an hour; one with a transition is refused, because it has no storage classes |
-| Space with the object store of `keystead up` | that of deleted objects is free within a quarter of an hour, once they are a third of a file. With less than 1 % of the disk free, it stores no more, and gives only the space of deleted buckets back: empty and delete one, or free space elsewhere |
-| CORS | a web page reads only answers that the rules of a bucket allow; without rules, none |
+| Length of object keys | at most 1,024 bytes, in which `/`, `.`, `[` and `\\` count twice |
+| Parts of a multipart upload | at most 9,999 |
+| ETag | the ETag of the encrypted object; the suffix `-0` tells clients that it is not the MD5 of the content |
+| Checksums | verified on upload, but never returned, not even by GetObjectAttributes; downloads are verified by authenticated encryption. The checksums in CompleteMultipartUpload are verified once the upgrade from version 0.2.0 is finished |
+| Owners in listings | omitted |
+| Keys with control characters | listed correctly by ListObjects. If the object store is SeaweedFS, listings of versions and uploads show `�` for these characters, and a page of versions that ends with such a key makes the next page skip entries: do not use these keys in versioned buckets |
+| Versions stored while versioning was suspended | may be listed last if the versions of their object fill more than one page |
+| Versions, conditional requests, lifecycle, Object Lock | provided by the object store behind the service. Requests that it would handle incorrectly [are rejected](object-stores.md), such as a change of tags that its lifecycle rules would not see |
+| Lifecycle rules with the object store of `keystead up` | run once an hour; a rule with a transition is rejected, because that store has no storage classes |
+| Disk space with the object store of `keystead up` | the space of deleted objects is reclaimed within 15 minutes, once they make up a third of a volume file. With less than 1 % of the disk free, the store accepts no more objects and reclaims only the space of deleted buckets: empty and delete a bucket, or free space elsewhere |
+| CORS | a web page can read only the responses that the bucket's CORS rules allow; without rules, none |
 | Records of changed objects and of uploads | deleted with their object, upload or bucket. After an overwrite or a lifecycle rule, a daily sweep deletes them, usually within two days |
 | A damaged record of a changed object | `InvalidObjectState`, until it is restored or the object is replaced |
-| Changes of tags and metadata | the first one in a bucket takes a second |
-| Copies of an object onto itself | change its metadata and keep its date, if it is the version `null` and versioning is not enabled |
-| Slow clients | if 512 clients read or send content, one with less than 256 KiB a second may lose its connection to the next one |
+| Changes of tags and metadata | the first change in a bucket takes a second |
+| Copying an object onto itself | changes its metadata and keeps its modification time, if it is the version `null` and versioning is not enabled |
+| Slow clients | while 512 uploads and downloads are running, a client below 256 KiB per second may be disconnected to admit a new one |
 """  # noqa: E501 - rows of tables
 _FILES: Final = """
 ## Files that are read again
