@@ -106,7 +106,7 @@ _OF_TOKENS = {
     "a forged token will do": Mistake(
         _TOKENS, "SignatureError:\n            continue", "SignatureError:\n            pass", _OF_TOKEN
     ),
-    "a token of any issuer will do": Mistake(_TOKENS, " if one.url == url]", "]", _OF_TOKEN),
+    "a token of any issuer will do": Mistake(_TOKENS, " if entry.url == url]", "]", _OF_TOKEN),
     "a token for any audience will do": Mistake(_TOKENS, " if one in issuer.audiences]", "]", _OF_TOKEN),
     "an expired token will do": without(_TOKENS, "expires <= now", _OF_TOKEN),
     "a claim passes for the subject": Mistake(

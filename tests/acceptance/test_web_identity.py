@@ -126,8 +126,8 @@ REFUSALS: Mapping[str, tuple[Callable[[], str], str, str]] = {
     ),
     "forged": (lambda: signed_token(claims(), number=2), "InvalidIdentityToken", "signature"),
     "unsigned": (lambda: unsigned_token(claims(), "RS256"), "InvalidIdentityToken", "signature"),
-    "none": (lambda: unsigned_token(claims()), "InvalidIdentityToken", "no algorithm"),
-    "confused": (lambda: confused_token(claims()), "InvalidIdentityToken", "no algorithm"),
+    "none": (lambda: unsigned_token(claims()), "InvalidIdentityToken", "signature algorithm"),
+    "confused": (lambda: confused_token(claims()), "InvalidIdentityToken", "signature algorithm"),
     "early": (lambda: signed_token(claims(nbf=2**33)), "IDPRejectedClaim", "not valid yet"),
     "another subject": (lambda: signed_token(claims(sub=f"{SUBJECT}-2")), "AccessDenied", "Not authorized"),
 }

@@ -37,9 +37,9 @@ def end_sessions(data: Path, name: str, before: str, *, as_json: bool) -> int:
     if as_json:
         show_json(EndReport(ended, written))
     elif _SESSION_KEY_ID.fullmatch(name):
-        show(f"if there is a session {name}, it has ended. To end roles that it assumed, name the origin of its chain")
+        show(f"session {name} is revoked, if it exists. To revoke roles that it assumed, name the origin of its chain")
     else:
-        show(f"sessions of {name} that began before {written} have ended, and those that were obtained by them")
+        show(f"revoked the sessions of {name} that began before {written}, and all sessions obtained with them")
     return Exit.DONE
 
 
@@ -63,7 +63,7 @@ def _resolve_name(stored: StoredRegister, name: str) -> str:
         if not any(name in (known.unique_id, *[key.id for key in known.keys]) for known in stored.identities):
             raise NotFoundError(
                 f"there is no access key, user or role with the id {name}",
-                "see keystead principal list --json; if it was deleted, its sessions ended with it",
+                "see keystead principal list --json; if it was deleted, its sessions are already invalid",
             )
         return name
     return find_identity(stored.identities, name).unique_id
@@ -73,10 +73,10 @@ def _time(text: str, now: int) -> int:
     try:
         moment = datetime.fromisoformat(text)
     except ValueError:
-        raise UsageError(f"{text!r} is no time", "write it like 2027-01-31T12:00Z") from None
+        raise UsageError(f"{text!r} is not a valid time", "write it like 2027-01-31T12:00Z") from None
     if moment.tzinfo is None:
         raise UsageError(f"{text} has no time zone", "add Z for UTC, or an offset such as +01:00")
     found = int(moment.timestamp() * 1000)
     if not 0 < found <= now:
-        raise UsageError(f"{text} is not in the past", "leave out --before to end all present sessions")
+        raise UsageError(f"{text} is not in the past", "omit --before to revoke all current sessions")
     return found

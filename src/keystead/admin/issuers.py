@@ -51,8 +51,8 @@ def put_issuer(data: Path, name: str, options: IssuerOptions, *, as_json: bool) 
     """Register an issuer, or replace it, and print the ARN for trust policies."""
     if _AWS in options.audiences:
         raise ForbiddenError(
-            f"whoever is shown a token for {_AWS} can use it at AWS, too",
-            "have tokens made for an audience of your own, or accept this with --accept-aws-tokens",
+            f"anyone who receives a token for {_AWS} can also use it at AWS",
+            "request tokens with your own audience, or accept the risk with --accept-aws-tokens",
         )
     issuer = issuers.Issuer(
         name=name,

@@ -8,6 +8,7 @@ import msgspec
 
 from keystead.admin.principal import json_problem, parse_pairs, read_effective, read_policy, read_text
 from keystead.core.identities import session as sessions
+from keystead.core.identities.caller import attached_policies, caller_of
 from keystead.core.identities.register import AccessKey, account_policies, find_identity
 from keystead.core.policy import compiled, condition_keys, document, explanation, request
 from keystead.core.policy.grants import ContextConstraint, Grant
@@ -111,7 +112,7 @@ def _caller(options: ExplainOptions) -> Caller:
     except NotFoundError as error:
         if options.must_be_registered:
             raise
-        print_message(f"only the policies that you name are judged: {error.problem}")
+        print_message(f"evaluating only the policies given as options: {error.problem}")
         return _unregistered_caller(options)
 
 
@@ -138,9 +139,9 @@ def _registered_caller(data: Path, name: str) -> Caller:
     )
     used = session if identity.kind == "role" else None
     attached = sessions.attached_claims(identity, used)
-    policies = sessions.attached_policies(attached, account_policies(register).get(identity.account, ()))
+    policies = attached_policies(attached, account_policies(register).get(identity.account, ()))
     return Caller(
-        sessions.caller_of(sessions.session_principal(identity, used), attached),
+        caller_of(sessions.session_principal(identity, used), attached),
         tuple(compiled.compile_policy(document.parse(text, kind)) for kind, text in policies),
         sessions.request_context(identity, used),
     )

@@ -328,7 +328,7 @@ def explained() -> Iterator[None]:
     except errors.UnknownSealingKey as error:
         raise errors.OperatorError(
             str(error),
-            f"repeat the command in a second; if no host has the key any more, see {command('principal', 'reinstate')}",
+            f"repeat the command in a second; if no host has the key, see {command('principal', 'reinstate')}",
         ) from None
     except errors.ConflictError:
         raise errors.OperatorError(
@@ -336,16 +336,16 @@ def explained() -> Iterator[None]:
         ) from None
     except errors.RepositoryError as error:
         raise errors.OperatorError(
-            f"the register of principals cannot be shared with other hosts: {error}", "repeat the command"
+            f"the identity store cannot be shared with other hosts: {error}", "repeat the command"
         ) from None
     except errors.NotWrittenDown as error:
         raise errors.OperatorError(
             f"nothing was changed, because the audit trail cannot be written: {error}",
-            "make room on the disk, or see what happened to the trail",
+            "free some disk space, or check the audit trail for damage",
         ) from None
     except errors.NeedsHigherLevel:
         raise errors.ForbiddenError(
-            "services of an earlier version would ignore this",
+            "services of an earlier version would ignore this change",
             f"first {command('upgrade', 'finish')}, then {command('principal', 'replace-keys')}",
         ) from None
     except (errors.FormatError, errors.SealError) as error:
@@ -373,7 +373,7 @@ def _credentials(disk: system.HostDisk) -> SealedCredentials:
 
 
 def _unreadable(error: errors.Refusal) -> errors.OperatorError:
-    return errors.OperatorError(f"cannot read the register of principals: {error}", "restore it from a backup")
+    return errors.OperatorError(f"cannot read the identity store: {error}", "restore it from a backup")
 
 
 def load_policy(path: Path, kind: PolicyKind) -> str:

@@ -88,7 +88,7 @@ def put_principal(data: Path, name: str, attachments: Attachments, *, as_json: b
 def update_principal(data: Path, name: str, options: PrincipalUpdate, *, as_json: bool) -> int:
     """Change the fields of an existing principal that the options name, and print its ARN."""
     if options == PrincipalUpdate():
-        raise errors.UsageError("no option says what to change", "see keystead principal update --help")
+        raise errors.UsageError("no changes were specified", "see keystead principal update --help")
     apply_options = _prepare_update(options)
     with lock_credentials(data, "update") as credentials:
         before = registers.find_identity(credentials.register, name)
@@ -175,4 +175,4 @@ def _resolve_trust_policy(policy: str, register: Register) -> str:
     try:
         return trust_policy(policy, registers.PrincipalNames(register))
     except errors.ServiceError as error:
-        raise errors.ForbiddenError(f"the trust policy is refused: {error.message}", "correct the policy") from None
+        raise errors.ForbiddenError(f"the trust policy is invalid: {error.message}", "correct the policy") from None

@@ -34,7 +34,9 @@ def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_
         _require_own_keys(data, credentials)
         purposes = [one for one in Purpose if is_first or not chosen or one in chosen]
         if end_sessions and Purpose.SESSIONS not in purposes:
-            raise errors.UsageError("sessions end with their key", "add --only sessions, or leave out --end-sessions")
+            raise errors.UsageError(
+                "--end-sessions requires replacing the session key", "add --only sessions, or leave out --end-sessions"
+            )
         credentials.replace_keys(purposes, HostClock().now(), end_sessions=end_sessions)
     if as_json:
         show_json(ReplacementReport(list(purposes), end_sessions))
@@ -42,9 +44,9 @@ def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_
     show(f"new keys for: {', '.join(purposes)}")
     if Purpose.SESSIONS in purposes:
         show(
-            "all sessions have ended"
+            "all sessions are revoked"
             if end_sessions
-            else "sessions of root users and with a second factor have ended; others last until they expire"
+            else "root sessions and MFA sessions are revoked; other sessions stay valid until they expire"
         )
     return Exit.DONE
 
@@ -61,13 +63,14 @@ def reinstate_register(data: Path, source: Path, *, as_json: bool) -> int:
         _require_own_keys(data, mine)
         if not older.identities or (mine.register and older.identities[0].arn != mine.register[0].arn):
             raise errors.ForbiddenError(
-                f"{source} has the principals of another installation", "name a directory with those of this one"
+                f"{source} has the principals of another installation",
+                "specify a data directory or backup of this installation",
             )
         mine.reinstate(older, known, HostClock().now())
     if as_json:
         show_json({"principals": len(older.identities)})
     else:
-        show(f"{len(older.identities)} principals are as in {source}, with the access keys that they had")
+        show(f"restored {len(older.identities)} principals and their access keys from {source}")
     return Exit.DONE
 
 
@@ -75,6 +78,6 @@ def _require_own_keys(data: Path, credentials: SealedCredentials) -> None:
     """Raise ForbiddenError if the format level does not yet let the identity store have its own sealing keys."""
     if not credentials.has_own_keys and format_level(HostDisk(data / DOMAIN)) < LEVEL:
         raise errors.ForbiddenError(
-            "services of an earlier version could not read the register then",
+            "services of an earlier version could not read the identity store after this change",
             f"first {command('upgrade', 'finish', data=data)}",
         )

@@ -36,8 +36,8 @@ def make_signer(name: str, data: Path, *, as_json: bool) -> int:
     condition = msgspec.json.encode({"StringEquals": {"keystead:SignedWith": digest}}).decode()
     print_message(
         registered,
-        f'in the policy of new keys that are to obey it alone: "Condition": {condition}',
-        "keep the secret safe: without it these keys are lost for ever, and nothing protects them once it is stolen",
+        f'to restrict a new key to this signer, add to its key policy: "Condition": {condition}',
+        "keep the secret safe: without it those keys are lost forever, and anyone who steals it can use them",
     )
     report = SignerReport(made.id, made.secret.decode(), public_half=half, signed_with=digest)
     return print_credentials(report, as_json=as_json)

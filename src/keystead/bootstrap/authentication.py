@@ -16,6 +16,7 @@ from keystead.bootstrap.identity_store_disk import IdentityStoreDisk, StoreFileC
 from keystead.bootstrap.identity_trail import archived_trail, opened_trail
 from keystead.bootstrap.issuer_keys import follow_issuers
 from keystead.bootstrap.loop_thread import run_on_own_thread
+from keystead.bootstrap.runtime.trust_anchors import trusted_key
 from keystead.bootstrap.serving import Log, run, until_stopped
 from keystead.bootstrap.watched import watched
 from keystead.core import metrics
@@ -194,7 +195,7 @@ class _AuthenticationProcess:
 
     def _create_handover(self) -> RegisterHandover:
         files = self._configuration.key_stores
-        key_stores = [configured.trusted_key(Path(file), "key_stores").ed25519 for file in files]
+        key_stores = [trusted_key(Path(file), "key_stores").ed25519 for file in files]
         return RegisterHandover(
             self._credentials, lambda: self._first_domain.state, self._identity.operator, self._identity.key, key_stores
         )

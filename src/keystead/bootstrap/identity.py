@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.bootstrap import configured
+from keystead.bootstrap.runtime.trust_anchors import pinned_domain
 from keystead.bootstrap.serving import Log, run, serve_until_stopped
 from keystead.bootstrap.watched import watched
 from keystead.core import metrics
@@ -35,7 +36,7 @@ def serve(config: Path) -> int:
     certificate = served_certificate(configuration.tls_cert, configuration.tls_key)
     check_exposure(configuration.host, tls=certificate is not None)
     identity = configured.operator_identity(configuration.operator_key)
-    domain = configured.pinned_domain(configuration.domain_directory, configuration.domain)
+    domain = pinned_domain(configuration.domain_directory, configuration.domain)
     clock = system.HostClock()
     log = Log("identity", clock)
 

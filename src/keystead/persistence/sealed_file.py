@@ -13,7 +13,7 @@ from keystead.core.ports import Disk, Randomness
 from keystead.errors import FormatError, SealError, UnknownSealingKey
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import Label
-from keystead.primitives.sealing import NONCE, derive, seal, unseal
+from keystead.primitives.sealing import NONCE, MessageKey, derive, unseal
 from keystead.primitives.secret import Secret
 
 KEY_SIZE: Final = 32
@@ -202,7 +202,8 @@ class SealedFile:
 
     def _seal(self, content: bytes, key: Secret, header: bytes) -> bytes:
         nonce = self._randomness.token(NONCE)
-        return b"".join((header, nonce, seal(key.view, self._label, nonce, content, header)))
+        # Unlike +, join releases the interpreter lock while it copies a large file.
+        return b"".join((header, nonce, *MessageKey(key.view, self._label, nonce).seal_in_parts(content, header)))
 
     def _spare(self) -> str:
         """Return the name of the key file that the present file does not need."""

@@ -145,7 +145,7 @@ def test_the_data_directory_of_the_environment_counts(
     assert _explain(files) == Exit.DONE
     other = USER.replace("alice", "bob")
     assert _explain(files, who=other) == Exit.REFUSED
-    assert f"only the policies that you name are judged: {other} is not registered" in capsys.readouterr().err
+    assert f"evaluating only the policies given as options: {other} is not registered" in capsys.readouterr().err
     assert _explain(files, "--identity-policy", str(files / "identity"), who=other) == Exit.DONE
 
 

@@ -179,7 +179,7 @@ def test_the_keys_of_the_register_are_replaced(shell: Shell, data: Path, capsys:
     assert shell.status("replace-keys", "--end-sessions") == Exit.DONE
     assert capsys.readouterr().out.splitlines() == [
         "new keys for: register, sessions, buckets, key-stores",
-        "all sessions have ended",
+        "all sessions are revoked",
     ]
 
 

@@ -71,14 +71,14 @@ def strict_json(content: str | bytes) -> object:
         # JSON can escape a lone surrogate, which could then be neither stored, logged nor put into a response.
         json.dumps(value, ensure_ascii=False).encode()
     except (ValueError, RecursionError):
-        raise FormatError("not JSON in valid Unicode, or an object has two members of one name") from None
+        raise FormatError("not JSON in valid Unicode, or an object has duplicate member names") from None
     return value
 
 
 def _members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     members = dict(pairs)
     if len(members) != len(pairs):
-        raise ValueError("two members of one name")
+        raise ValueError("duplicate member name")
     return members
 
 
@@ -98,12 +98,12 @@ def read_key_set(content: bytes) -> tuple[IssuerKey, ...]:
     document = strict_json(content)
     listed = document.get("keys") if isinstance(document, dict) else None
     if not isinstance(listed, list) or not all(isinstance(one, dict) for one in listed):
-        raise FormatError('not a JSON Web Key Set, which has a list "keys"')
+        raise FormatError('not a JSON Web Key Set: it must have a "keys" array')
     if any(one.get("kty") == "oct" or "d" in one for one in listed):
-        raise FormatError("there is a secret key in it: whoever has read this file can make tokens")
+        raise FormatError("the key set contains a secret key: anyone who has read it can forge tokens")
     if len(listed) > MOST_KEYS:
-        raise FormatError(f"there are more than {MOST_KEYS} keys in it")
-    keys, problem = [], "there is no key for signatures in it"
+        raise FormatError(f"the key set has more than {MOST_KEYS} keys")
+    keys, problem = [], "the key set has no key for signatures"
     for one in listed:
         if one.get("use", "sig") == "sig":
             try:
@@ -126,19 +126,20 @@ def check_issuer(issuer: Issuer) -> None:
     """Raise UsageError unless the name, URL, audiences and subject claim are valid."""
     if NAME.fullmatch(issuer.name) is None or issuer.name.lower() in _RESERVED:
         raise UsageError(
-            f"{issuer.name!r} cannot be the name of an issuer", "write its URL without https://, or a name of your own"
+            f"{issuer.name!r} is not a valid issuer name", "write its URL without https://, or a name of your own"
         )
     texts = (issuer.url, *issuer.audiences)
     if not issuer.audiences or len(issuer.audiences) > MOST_AUDIENCES:
         raise UsageError(
-            "tokens are for an audience, which tells them from those for others", "name it with --audience"
+            f"an issuer needs 1 to {MOST_AUDIENCES} audiences, so that tokens meant for other services are rejected",
+            "specify each with --audience",
         )
     if any(not 0 < len(text) <= _LONGEST or not text.isprintable() for text in texts):
         raise UsageError("a URL or an audience is empty or too long", f"write up to {_LONGEST} characters")
     if issuer.is_fetched and not issuer.url.startswith(_HTTPS):
         raise UsageError(f"keys cannot be fetched from {issuer.url}", "give them with --keys")
     if _CLAIM.fullmatch(issuer.subject) is None:
-        raise UsageError(f"{issuer.subject!r} cannot be a claim", "name one with --subject-claim, such as sub")
+        raise UsageError(f"{issuer.subject!r} is not a valid claim name", "name one with --subject-claim, such as sub")
 
 
 def put_issuer(issuers: Issuers, issuer: Issuer) -> Issuers:

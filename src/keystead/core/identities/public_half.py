@@ -24,5 +24,7 @@ def read_public_half(text: str) -> tuple[str, bytes]:
     except (ValueError, FormatError):
         public = b""
     if not public or _ID.fullmatch(access_key_id) is None:
-        raise UsageError("this is not the public half of an access key", "give what keystead signer printed for it")
+        raise UsageError(
+            "this is not the public key of a signer", "pass the value that keystead signer printed after --public"
+        )
     return access_key_id, public

@@ -144,7 +144,9 @@ def put_identity(register: Register, identity: Identity) -> Register:
             kept = replace(identity, unique_id=before.unique_id, keys=before.keys, created=before.created)
             return _replaced(register, kept)
         if before.name == identity.name:
-            raise ForbiddenError(f"there is {before.arn}", "choose another name: paths do not tell two apart")
+            raise ForbiddenError(
+                f"{before.arn} already has this name", "choose another name: names must be unique across paths"
+            )
     return (*register, identity)
 
 
@@ -155,11 +157,14 @@ def add_access_key(register: Register, arn: str, key: AccessKey, created: int = 
     """
     identity = find_identity(register, arn)
     if identity.kind == "role":
-        raise ForbiddenError(f"{arn} has no access keys", "open a session of the role: keystead principal session")
+        raise ForbiddenError(
+            f"{arn} is a role, which cannot have access keys",
+            "create a session for the role: keystead principal session",
+        )
     if len(identity.keys) >= MOST_KEYS:
         raise ForbiddenError(f"{arn} has {MOST_KEYS} access keys already", "revoke one with keystead principal revoke")
     if any(known.id == key.id for other in register for known in other.keys):
-        raise ForbiddenError(f"there is an access key {key.id} already", "make another one: keystead signer")
+        raise ForbiddenError(f"access key {key.id} already exists", "create another one: keystead signer")
     added = LongTermKey(key.id, key.secret, created, public=public)
     return _replaced(register, replace(identity, keys=(*identity.keys, added)))
 
@@ -178,12 +183,14 @@ def remove_identity(register: Register, name: str) -> Register:
     gone = find_identity(register, name)
     if gone is register[0]:
         raise ForbiddenError(
-            "the installation's own root user stays", "revoke its access keys with keystead principal revoke"
+            "the installation's own root user cannot be removed",
+            "revoke its access keys with keystead principal revoke",
         )
     left = tuple(identity for identity in register if identity is not gone)
     if gone.kind == "root" and gone.policies and any(identity.account == gone.account for identity in left):
         raise ForbiddenError(
-            "its policies hold for others in the account", "remove these first, or put it without --policy"
+            "this root user's policies still apply to other principals in the account",
+            "remove those principals first, or put the root user without --policy",
         )
     return left
 
@@ -201,33 +208,40 @@ def unique_id_prefix(arn: str) -> str:
             principal(arn)
         return _KINDS[kind]
     except (FormatError, KeyError):
-        raise UsageError(f"{arn} is no identity", "give root, user/NAME, role/NAME or the ARN of one") from None
+        raise UsageError(
+            f"{arn} is not a root user, user or role", "give root, user/NAME, role/NAME or the ARN of one"
+        ) from None
 
 
 def check_tags(tags: Mapping[str, str]) -> None:
     """Raise UsageError if the tags are not valid for a principal."""
     if len(tags) > MOST_TAGS:
-        raise UsageError(f"{len(tags)} tags are too many", f"give {MOST_TAGS} at most")
+        raise UsageError(f"too many tags: {len(tags)}", f"give {MOST_TAGS} at most")
     if len(set(map(ignoring_case, tags))) < len(tags):
-        raise UsageError("two tags differ in case alone", "policies do not tell them apart; give one of them")
+        raise UsageError("two tag keys differ only in case", "policies ignore case, so keep only one of them")
     for key, value in tags.items():
         if not 0 < len(key) <= TAG_KEY or len(value) > TAG_VALUE or key.lower().startswith("aws:"):
             raise UsageError(
-                f"{key!r} cannot be a tag", f"give a key of {TAG_KEY} characters that does not begin with aws:"
+                f"tag {key!r} is not valid",
+                f"use a key of 1 to {TAG_KEY} characters without the prefix aws:, and a value of up to {TAG_VALUE}",
             )
 
 
 def _check(identity: Identity) -> None:
     if identity.kind == "root" and (identity.boundary or identity.tags):
-        raise ForbiddenError("a root user has no boundary and no tags", "limit the whole account with --policy instead")
+        raise ForbiddenError(
+            "a root user cannot have a permissions boundary or tags", "limit the whole account with --policy instead"
+        )
     if identity.policies_size > POLICIES_SIZE:
         raise ForbiddenError(
-            f"the policies have {identity.policies_size} bytes together", f"shorten them to {POLICIES_SIZE}"
+            f"the policies have {identity.policies_size} bytes in total", f"shorten them to {POLICIES_SIZE} bytes"
         )
     if identity.kind != "role" and identity.trust:
-        raise ForbiddenError(f"{identity.arn} is no role", "leave out --trust: others cannot be taken")
+        raise ForbiddenError(f"{identity.arn} is not a role", "omit --trust: only roles can be assumed")
     if not SESSION_SECONDS <= identity.longest <= _LONGEST:
-        raise UsageError(f"sessions of {identity.longest} seconds are not possible", "give 3600 to 43200")
+        raise UsageError(
+            f"a maximum session duration of {identity.longest} seconds is out of range", "give 3600 to 43200"
+        )
     check_tags(identity.tags)
     _check_default_key(identity.default_key)
 

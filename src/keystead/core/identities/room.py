@@ -38,4 +38,4 @@ def require_room(index: StoreIndex, before: StoredRegister, after: StoredRegiste
         )
     others = replace(after, identities=(), policies=())
     if sum(sizes.values()) + len(msgspec.msgpack.encode(others)) > OF_ALL:
-        raise ServiceError("LimitExceeded", "The register of identities is full. Tell the operators of the service.")
+        raise ServiceError("LimitExceeded", "The identity store is full. Contact the operators of this service.")

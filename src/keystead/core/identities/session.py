@@ -1,4 +1,4 @@
-"""Sessions, which are temporary credentials, and the claims that proofs make about a caller."""
+"""Sessions (temporary credentials), and the claims that proofs make about a caller."""
 
 from collections.abc import Mapping
 from datetime import UTC, datetime
@@ -9,21 +9,20 @@ import msgspec
 from keystead.core.encoding import StrictCodec, shortened
 from keystead.core.identities.register import AccessKey, Identity, check_tags
 from keystead.core.policy.condition_keys import ignoring_case
-from keystead.core.policy.document import PolicyKind
-from keystead.core.policy.principals import Principal, principal
+from keystead.core.policy.principals import principal
 from keystead.core.protocols.proof import SESSION_ORIGIN, AttachedClaims
 from keystead.errors import FormatError, UsageError
 from keystead.identifiers import PARTITION, PrincipalArn
 
 SHORTEST: Final = 900
 LONGEST: Final = {"root": 3_600, "user": 129_600, "role": 43_200}
-"""Maximum seconds of a session by kind of identity, as in AWS STS."""
+"""The limit for each kind of identity, as in AWS STS."""
 SIZE: Final = 4_096
-"""Maximum bytes of a session's policies and tags, which are part of its token and so of a request header."""
+"""Limit for a session's policies and tags, which are part of its token and therefore of a request header."""
 CHAIN: Final = 43_200
-"""Seconds after its first login at which a chain of sessions ends, each of which was made with the one before."""
+"""A role chain, in which each session is obtained with the previous one, ends this long after its first login."""
 LINK: Final = 3_600
-"""Maximum seconds of a session that was made with one of a role, as in AWS STS."""
+"""Limit for a session that was obtained with a role session, as in AWS STS."""
 _ROLE_ID: Final = "AROA"
 _SESSION_KEY_PREFIX: Final = "ASIA"
 _MAX_TIME_MS: Final = 253_402_300_799_000
@@ -31,30 +30,8 @@ _MAX_TIME_MS: Final = 253_402_300_799_000
 
 
 def iso_time(moment: int) -> str:
-    """Return a time in milliseconds since the Unix epoch as AWS writes it, without the fraction."""
+    """Format milliseconds since the Unix epoch as an ISO 8601 time in whole seconds, as AWS does."""
     return datetime.fromtimestamp(moment // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-
-
-def caller_of(arn: str, attached: AttachedClaims | None) -> Principal:
-    """Return the calling principal with all of its names; FormatError for an ARN that cannot make requests."""
-    if attached is None:
-        return principal(arn)
-    return principal(arn, role=attached.role or None, unique_id=attached.unique_id, bounded=bool(attached.boundary))
-
-
-def attached_policies(
-    attached: AttachedClaims | None, account_policies: tuple[str, ...]
-) -> tuple[tuple[PolicyKind, str], ...]:
-    """Return the policies attached to the caller and to its account, each with its kind."""
-    of_account = tuple([(PolicyKind.ACCOUNT, text) for text in account_policies])
-    if attached is None:
-        return of_account
-    return (
-        *of_account,
-        *((PolicyKind.IDENTITY, text) for text in attached.policies),
-        *((PolicyKind.BOUNDARY, text) for text in (attached.boundary,) if text),
-        *((PolicyKind.SESSION, text) for text in attached.session_policies),
-    )
 
 
 class StsSession(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
@@ -66,7 +43,7 @@ class StsSession(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     unique_id: str
     """The identity's unique id. Sessions do not pass to a new identity with the same name."""
     name: str = ""
-    """The name of a role session; empty for others."""
+    """The role session name; empty unless the identity is a role."""
     issued: int
     """Milliseconds since the Unix epoch, like ``expires``."""
     expires: int
@@ -75,53 +52,53 @@ class StsSession(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     policies: tuple[str, ...] = ()
     tags: Mapping[str, str] = {}
     origin: str = ""
-    """What the first session of its chain was made with: the id of an access key, or ``issuer|subject`` of a token.
+    """The credential that started the role chain: an access key id, or ``issuer|subject`` of a token.
 
-    Empty for sessions that an operator opened, which are their own origin.
+    Empty for a session that an operator created, which is its own origin.
     """
     first: int = 0
-    """When the first session of its chain began; 0 if it is the first."""
+    """When the first session of the role chain was issued; 0 if this is the first."""
     chain: tuple[str, ...] = ()
-    """Unique ids of the principals whose access keys and sessions led to this one, each once."""
+    """The unique ids of the principals whose access keys and sessions led to this one, without duplicates."""
     transitive: tuple[str, ...] = ()
-    """Keys of the tags that sessions made with this one inherit."""
+    """The keys of the transitive tags, which later sessions in the role chain inherit."""
     source_identity: str = ""
-    """Who is behind it, as the first session with one said."""
+    """The source identity, as set by the first session in the role chain that had one."""
 
     @property
     def began(self) -> int:
-        """When the first session of its chain began."""
+        """When the first session of the role chain was issued."""
         return self.first or self.issued
 
     @property
     def past(self) -> tuple[str, ...]:
-        """All names by which operators can end it: its origin, identity and access key, and what led to it.
+        """All names by which an operator can revoke the session: origin, identity, access key and chain members.
 
-        ``issuer|`` stands for all that an issuer's tokens led to.
+        ``issuer|`` stands for all sessions obtained with that issuer's tokens.
         """
         issuer, mark, _ = self.origin.partition("|")
         return (self.origin, issuer + mark, self.unique_id, self.key.id, *self.chain)
 
     @property
     def size(self) -> int:
-        """Bytes of all that counts against ``SIZE``."""
-        further = self.chain[1:]  # whoever takes a role has one, which takes nothing away from his policies
+        """The size that counts against ``MAX_PACKED_BYTES``."""
+        further = self.chain[1:]  # every assumed role has a first entry, so that one is free
         texts = (*self.policies, *self.tags.keys(), *self.tags.values(), *self.transitive, *further)
         return sum([len(text.encode()) for text in texts])
 
     @property
     def longest(self) -> int:
-        """The maximum seconds that its chain leaves for it."""
+        """The longest duration that the rest of the role chain's lifetime allows."""
         return min(self.longest_link, (self.began + CHAIN * 1000 - self.issued) // 1000)
 
     @property
     def longest_link(self) -> int:
-        """The maximum seconds of such a session at the beginning of its chain."""
+        """The longest duration regardless of the chain's age: one hour after role chaining, otherwise 12 hours."""
         return LINK if any(one.startswith(_ROLE_ID) for one in self.chain) else CHAIN
 
 
 _BEFORE_CHAINS: Final = 9
-"""The fields of sessions in versions 0.1 and 0.2."""
+"""Number of fields that a session has in versions 0.1 and 0.2."""
 SESSION: Final[StrictCodec[StsSession]] = StrictCodec(StsSession, "a session", shortened(StsSession, _BEFORE_CHAINS))
 
 
@@ -131,10 +108,12 @@ def check_session(session: StsSession, identity: Identity) -> None:
     if session.first:
         longest = min(longest, session.longest)
     if not SHORTEST <= seconds <= longest:
-        raise UsageError(f"{seconds} seconds are not possible", f"give {SHORTEST} to {longest} with --duration")
+        raise UsageError(
+            f"a session duration of {seconds} seconds is out of range", f"give {SHORTEST} to {longest} with --duration"
+        )
     if identity.kind != "role":
         if session.name or session.policies or session.tags:
-            raise UsageError(f"{identity.arn} is no role", "leave out --name, --policy and --tag")
+            raise UsageError(f"{identity.arn} is not a role", "leave out --name, --policy and --tag")
         return
     check_tags(session.tags)
     if session.size > SIZE:
@@ -142,14 +121,16 @@ def check_session(session: StsSession, identity: Identity) -> None:
     try:
         principal(session_principal(identity, session), role=identity.arn)
     except FormatError:
-        raise UsageError(f"{session.name!r} is no name of a session", "give --name, letters and digits") from None
+        raise UsageError(
+            f"{session.name!r} is not a valid session name", "specify --name with letters and digits"
+        ) from None
 
 
 def is_usable(session: StsSession, identity: Identity, closed: int) -> bool:
-    """Whether a session that was opened may be used: it is judged as when it was made.
+    """Whether a decrypted session may be used. It is validated again, as it was at its creation.
 
-    Whoever has a copy of the key that seals tokens may have made it. ``closed`` is when that key was replaced, 0 if it
-    was not. Then it makes no new sessions, none of a root user, and none with a second factor.
+    Anyone with a copy of the sealing key could have forged the token. ``key_retired_at`` is when that key was replaced,
+    or 0. A retired key is not accepted for sessions issued later, for root sessions or for MFA sessions.
     """
     if not _is_consistent(session):
         return False
@@ -158,13 +139,13 @@ def is_usable(session: StsSession, identity: Identity, closed: int) -> bool:
     except UsageError:
         return False
     if identity.kind == "root" and session.issued < identity.created:
-        return False  # of a former root user, who had the same unique id: the account
+        return False  # the session belongs to a deleted root user, whose unique id was also the account id
     is_strong = identity.kind == "root" or session.second_factor
     return not closed or (session.issued <= closed and not is_strong)
 
 
 def _is_consistent(session: StsSession) -> bool:
-    """Whether the service could have made a session with these fields."""
+    """Whether the service could have created a session with these fields."""
     return (
         # A first login in the future would give the chain no end, and escape every ``end-sessions``.
         0 <= session.began <= session.issued <= session.expires <= _MAX_TIME_MS
@@ -174,7 +155,7 @@ def _is_consistent(session: StsSession) -> bool:
 
 
 def describe_session(session: StsSession) -> dict[str, str]:
-    """Return the details of a new session for the identity trail, without empty ones."""
+    """Return the details of a new session for the audit trail, omitting empty values."""
     details = {
         "accessKeyId": session.key.id,
         "sessionName": session.name,
@@ -197,7 +178,7 @@ def session_principal(identity: Identity, session: StsSession | None) -> Princip
 
 
 def attached_claims(identity: Identity, session: StsSession | None) -> AttachedClaims | None:
-    """Return the claims about policies attached to the caller."""
+    """Return the caller's unique id, role and policies as proofs contain them; None for a root user."""
     if identity.kind == "root":
         return None
     role = identity.arn if identity.kind == "role" else ""
@@ -216,7 +197,7 @@ def request_context(identity: Identity, session: StsSession | None) -> dict[str,
         known["aws:multifactorauthpresent"] = "true" if session.second_factor else "false"
         if session.source_identity:
             known["aws:sourceidentity"] = session.source_identity
-        # The caller chooses the name of a session, so audit trails need somebody whom the service has verified.
+        # The caller chooses the name of a session, so the audit trail also needs a verified identity.
         if "|" in session.origin:
             known[SESSION_ORIGIN] = session.origin
         elif session.chain:
@@ -225,5 +206,5 @@ def request_context(identity: Identity, session: StsSession | None) -> dict[str,
 
 
 def _by_key(tags: Mapping[str, str]) -> dict[str, str]:
-    """Return tags by normalized name, because condition keys ignore case."""
+    """Return the tags with normalized keys, because condition keys are case-insensitive."""
     return {ignoring_case(key): value for key, value in tags.items()}

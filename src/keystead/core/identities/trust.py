@@ -117,22 +117,22 @@ def _require_subject(statement: Statement) -> None:
     """
     provider, *others = providers_in(statement)
     if others:
-        raise malformed("A statement names two identity providers, whose tokens have different claims.")
+        raise malformed("A statement must not name two identity providers, because their tokens have different claims.")
     values = {name: _required_values(statement, f"{provider}:{name}") for name in ("aud", "sub")}
     for name, required in values.items():
         if not required:
             raise malformed(
-                f"A statement admits tokens of {provider} whatever their claim {name} says. Name it with StringEquals "
+                f"A statement allows tokens from {provider} without restricting the claim {name}. Use StringEquals "
                 f"or StringLike on {provider}:{name}, without IfExists and ForAllValues."
             )
     if any(_LITERAL.fullmatch(value) is None for value in values["aud"]):
-        raise malformed("The audience of tokens has no wildcards and variables.")
+        raise malformed("The audience condition must not contain wildcards or policy variables.")
     for value in values["sub"]:
         literal = _LITERAL.match(value)
         if literal is None or (literal[0] != value and _ORGANIZATION.match(literal[0]) is None):
             raise malformed(
-                "A subject has a wildcard before the end of the organization or namespace, so that it admits others "
-                "whose name begins alike. Write repo:ORGANIZATION/* or system:serviceaccount:NAMESPACE:*."
+                "A subject has a wildcard before the end of the organization or namespace, so it also matches others "
+                "with the same prefix. Write repo:ORGANIZATION/* or system:serviceaccount:NAMESPACE:*."
             )
 
 
@@ -150,7 +150,7 @@ def _require_known_keys(document: PolicyDocument) -> None:
         claims = tuple([f"{provider.lower()}:" for provider in providers_in(statement)])
         alone = PolicyDocument(document.kind, (statement,), version=document.version)
         for key in _unknown(keys_in(alone), claims):
-            raise malformed(f"No request for a role has the condition key {key}.")
+            raise malformed(f"Requests to assume a role never have the condition key {key}.")
 
 
 def _unknown(keys: Iterable[str], claims: tuple[str, ...]) -> Iterable[str]:

@@ -83,7 +83,7 @@ def read_token(token: str, issuers: Iterable[Issuer], now: int) -> WebIdentity:
         raise _invalid("Incorrect token audience")
     subject = claims.get(issuer.subject)
     if not isinstance(subject, str) or not 0 < len(subject) <= _LONGEST_SUBJECT or not subject.isprintable():
-        raise _rejected(f"The token has no text of up to {_LONGEST_SUBJECT} characters as {issuer.subject}.")
+        raise _rejected(f"The claim {issuer.subject} must be a string of 1 to {_LONGEST_SUBJECT} printable characters.")
     if any(name.startswith(_REQUESTS) for name in claims):
         raise _rejected("The token asks for session tags or a source identity, which is not supported.")
     return WebIdentity(
@@ -98,12 +98,12 @@ def _parts(token: str) -> tuple[dict[str, Any], dict[str, Any], bytes, bytes]:
     """Return the header, the claims, the signed bytes and the signature; raises FormatError."""
     parts = token.split(".")
     if len(parts) != _PARTS:
-        raise FormatError("it has not three parts")
+        raise FormatError("it does not have three parts")
     header, claims = (strict_json(decode_base64url(part)) for part in parts[:2])
     if not isinstance(header, dict) or not isinstance(claims, dict):
         raise FormatError("header and claims are not objects")
     if "crit" in header:
-        raise FormatError("it wants extensions to be understood that are unknown here")
+        raise FormatError("it requires unsupported extensions")
     kind = header.get("typ")
     if (kind.lower() if isinstance(kind, str) else kind) not in _TYPES:
         raise FormatError("it is a token of another type")
@@ -113,7 +113,7 @@ def _parts(token: str) -> tuple[dict[str, Any], dict[str, Any], bytes, bytes]:
 def _signer(known: Sequence[Issuer], header: Mapping[str, Any], signed: bytes, signature: bytes) -> Issuer:
     """Return the issuer that signed the token, among those that share its URL; raises ServiceError."""
     if not is_algorithm(header.get("alg")):
-        raise _invalid("The token names no algorithm for signatures under public keys.")
+        raise _invalid("The token does not name a supported public-key signature algorithm.")
     candidates = [(issuer, key) for issuer in known for key in issuer.keys if _is_named(key, header)]
     if not candidates:
         raise UnknownIssuerKey(known[0].url)
@@ -123,7 +123,7 @@ def _signer(known: Sequence[Issuer], header: Mapping[str, Any], signed: bytes, s
         except SignatureError:
             continue
         return issuer
-    raise _invalid("The signature of the token is not the identity provider's.")
+    raise _invalid("The token's signature does not match any key of the identity provider.")
 
 
 def _is_named(key: IssuerKey, header: Mapping[str, Any]) -> bool:
@@ -133,7 +133,7 @@ def _is_named(key: IssuerKey, header: Mapping[str, Any]) -> bool:
 def _check_times(claims: Mapping[str, Any], now: int) -> None:
     expires = _moment(claims, "exp")
     if expires is None:
-        raise _rejected("The token has no time of expiry.")
+        raise _rejected("The token has no expiry time.")
     if expires <= now:
         raise ServiceError(
             "ExpiredTokenException",
@@ -150,7 +150,7 @@ def _moment(claims: Mapping[str, Any], name: str) -> int | None:
     if seconds is None:
         return None
     if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not 0 <= seconds < 2**40:
-        raise _rejected(f"The claim {name} is no time.")
+        raise _rejected(f"The claim {name} is not a valid timestamp.")
     return int(seconds * 1000)
 
 

@@ -163,7 +163,7 @@ def _write(standing: StandingClaims) -> bytes:
     return written if standing.default_key else bytes((written[0] - 1,)) + written[1:-1]
 
 
-_standing: Final[StrictCodec[StandingClaims]] = StrictCodec(StandingClaims, "standing claims of a proof", _write)
+_standing: Final[StrictCodec[StandingClaims]] = StrictCodec(StandingClaims, "the shared claims of a proof", _write)
 
 
 def proof_key(session_key: Buffer, out: bytearray | memoryview) -> None:
@@ -233,13 +233,13 @@ def verify(mac: Mac, proof: bytes, audience: OperatorId, body: Buffer, now: int)
     claims = read_claims(proof)
     # Limits how long a captured proof can be replayed.
     if not (claims.issued - SKEW <= now < claims.expires) or claims.expires - claims.issued > LIFETIME:
-        raise errors.ProofExpired("the proof is past its expiry, from the future, or meant to live too long")
+        raise errors.ProofExpired("the proof has expired, is not valid yet, or has too long a lifetime")
     # Stops one front end from using a proof that was issued to another.
     if claims.audience != audience:
-        raise errors.WrongAudience("the proof was given to another operator")
+        raise errors.WrongAudience("the proof was issued to another operator")
     # Stops a front end from attaching the proof to another request body.
     if not compare_digest(claims.body, sha256(body)):
-        raise errors.WrongBody("the proof is about another body")
+        raise errors.WrongBody("the proof is for a different request body")
     return claims if proof[0] == VERSION else _with_signature(proof, claims, now)
 
 
@@ -251,7 +251,7 @@ def _with_signature(proof: bytes, claims: Claims, now: int) -> Claims:
     written = proof[_HEAD_SIZE + _LENGTH : _end_of_signature(proof)]
     signed = verified(CODEC.decode(written), claims.body, now)
     if (signed.action, signed.region, claims.chain) != (claims.action, claims.region, ()):
-        raise errors.WrongSignature("the client signed another request than the proof is about")
+        raise errors.WrongSignature("the client's signature is for a different request than the proof")
     return msgspec.structs.replace(claims, signed=signed)
 
 

@@ -75,7 +75,7 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
         if encoded[0] != VERSION:
             raise FormatError("sealed in another version of the format")
         if encoded[1] != expected:
-            raise FormatError("sealed as something else")
+            raise FormatError("the envelope contains a different class of object")
         return cls(expected, DomainKeyId(encoded[2:_HEADER]), encoded[_HEADER:_PREFIX], encoded[_PREFIX:])
 
     def aad(self, binding: bytes) -> bytes:

@@ -63,7 +63,7 @@ class RegisterHandover:
         self._require_colleague(request.operator, Label.REGISTER_KEY_REQUEST, signed, request.signature)
         file = self._register.file
         if file.is_keyed(file.sealed):
-            raise NotPermitted("the register has a form that version 0.2 does not read")
+            raise NotPermitted("the identity store has a format that version 0.2 cannot read")
         key = file.key
         return authentication.RegisterKey(seal_to(request.recipient, Label.REGISTER_KEY.value, key.view))
 
@@ -120,4 +120,4 @@ class RegisterHandover:
         """
         holders = self._register.holders_in(sealed)
         if holders is not None and asking not in holders.operators:
-            raise NotPermitted("not among the holders of the keys yet")
+            raise NotPermitted("the requester is not yet listed as a key holder")

@@ -16,12 +16,13 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from keystead.core.audit.identity_events import Act
+from keystead.core.identities.caller import attached_policies, caller_of
 from keystead.core.identities.last_used import LastUseTracker
 from keystead.core.identities.operations import table
 from keystead.core.identities.operations.operation import Asked, Caller, Done, IdentityOperation, Judge, TrailEvent
 from keystead.core.identities.request_quotas import RECORDED_REFUSALS, RequestBill, RequestLimiter
 from keystead.core.identities.room import require_room
-from keystead.core.identities.session import StsSession, attached_policies, caller_of, iso_time
+from keystead.core.identities.session import StsSession, iso_time
 from keystead.core.identities.web_tokens import UnknownIssuerKey
 from keystead.core.policy.budget import EvaluationThrottle
 from keystead.core.policy.compiled import CompiledPolicy, compile_policy
@@ -115,7 +116,7 @@ class IdentityRequests:
     async def answer(self, request: IdentityRequest, now: int) -> IdentityAnswer:
         """Return the response; ``now`` is in milliseconds. Raises FormatError if the body does not match its digest."""
         if sha256(request.body) != request.signed.body_digest:
-            raise FormatError("not the digest of the body")
+            raise FormatError("the digest does not match the request body")
         request_id = self._request_ids.make()
         text_id, service = format_request_id(request_id).decode(), decoding.STS
         try:
@@ -135,7 +136,7 @@ class IdentityRequests:
             # Another host won the race, or the database or audit trail is unavailable. Nothing was changed.
             if isinstance(error, NotWrittenDown):
                 self._report(text_id, type(error).__name__)
-            name, message = "ServiceUnavailable", "The register of identities cannot be changed now. Try again."
+            name, message = "ServiceUnavailable", "The identity store cannot be changed at the moment. Try again."
         except Exception as error:  # noqa: BLE001 - the client always gets a response, which reveals no details
             self._report(text_id, type(error).__name__)
             name, message = rendering.error_name(""), None
@@ -326,9 +327,9 @@ def _require_form_alone(signed: AuthenticationRequest) -> None:
     Query parameters might be meant to restrict the request. With a target, the signature would be valid for KMS.
     """
     if signed.query:
-        raise decoding.invalid("Parameters belong into the body of the request, not into its URL.")
+        raise decoding.invalid("Send parameters in the request body, not in the query string.")
     if _TARGET in headers_of(signed.names).places:
-        raise ServiceError("InvalidAction", "Requests to AWS STS and AWS IAM have no X-Amz-Target.")
+        raise ServiceError("InvalidAction", "STS and IAM requests must not have an X-Amz-Target header.")
 
 
 def _refuse_denied(operation: IdentityOperation, asked: Asked, parameters: Shape) -> None:
@@ -383,7 +384,7 @@ def _evaluated(
     if caller is not None:
         visitor, values = caller_of(caller.principal, caller.attached), {**caller.context, **context}
     if visitor is None:
-        raise ServiceError("AccessDenied", f"Nobody has signed the request for {action}")
+        raise ServiceError("AccessDenied", f"The request for {action} must be signed")
     return EvaluationRequest(
         principal=visitor,
         action=action,

@@ -60,7 +60,7 @@ async def obtain_register(
             try:
                 given = await client.ask(0, b"")
                 if given is None or given.key is None:
-                    raise PeerUnavailable("no host has shared its register yet")
+                    raise PeerUnavailable("no host has shared its identity store yet")
                 open_store(given.sealed, given.key, StoreCodec())  # once on disk, a bad one would fail every start
             except (PeerUnavailable, Refusal) as error:
                 report("register_key_awaited", address=address, reason=str(error))

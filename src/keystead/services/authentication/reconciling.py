@@ -51,7 +51,7 @@ class StoreReconciler:
         other, own = credentials.opened(sealed, other_key), credentials.stored
         own_generation, other_generation = file.generation_of(own_sealed), file.generation_of(sealed)
         if other_generation + 1 >= MAX_GENERATION:
-            raise FormatError(f"the register of another host has the generation {other_generation}, which is too high")
+            raise FormatError(f"another host's identity store has generation {other_generation}, which is too high")
         has_same_key = key_id(own_key) == key_id(other_key)
         choice = choose_reconciliation(own, own_generation, other, other_generation)
         if choice is Reconciliation.EITHER and has_same_key:
@@ -67,7 +67,7 @@ class StoreReconciler:
         try:
             merged = merge_stores(own, other)
         except (ValueError, LookupError, TypeError) as error:
-            raise FormatError(f"the register of another host cannot be merged: {type(error).__name__}") from None
+            raise FormatError(f"another host's identity store cannot be merged: {type(error).__name__}") from None
         sealed = self._credentials.seal(merged.stored, generation, new_key)
         after = self._credentials.opened(sealed, new_key)
         self._announce_merge(Merge(own, after, sealed, generation, merged.conflicts))

@@ -25,9 +25,9 @@ def open_store(sealed: bytes, key: Secret, codec: StoreCodec) -> StoredRegister:
     try:
         identities = msgspec.msgpack.decode(content, type=Register)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        raise FormatError("not a register of identities") from None
+        raise FormatError("not an identity store") from None
     if not all(map(is_valid_identity, identities)):
-        raise FormatError("the register of identities has a malformed entry")
+        raise FormatError("the identity store has a malformed entry")
     # In the legacy format, the file's key also seals sessions and bucket records.
     only = (SealingKey(1, bytes(key.view)),)
     return StoredRegister(identities, only, only)

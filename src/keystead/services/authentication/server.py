@@ -163,7 +163,7 @@ class FrontEndConnection(ChannelHandler):
         """Finish a request in the background; raises NotPermitted if too many are pending."""
         if len(self._answering) >= _MOST_UNANSWERED:
             work.close()
-            raise NotPermitted("too many unanswered requests")
+            raise NotPermitted("too many pending requests")
         task = asyncio.create_task(work)
         self._answering.add(task)
         task.add_done_callback(self._answering.discard)
@@ -183,7 +183,7 @@ class FrontEndConnection(ChannelHandler):
             judge.verdicts -= Counter(map(_name_verdict, verdicts.verdicts))
             self._start_task(self._answer_delayed(channel))
         elif len(self._delayed) >= _MOST_UNANSWERED:
-            raise NotPermitted("too many unanswered batches")
+            raise NotPermitted("too many pending batches")
         self._delayed.append(batch)
 
     async def _answer_delayed(self, channel: Channel) -> None:
@@ -199,7 +199,7 @@ class FrontEndConnection(ChannelHandler):
 
     def _introduced(self, introduction: authentication.Introduction) -> None:
         if self._audience is not None:
-            raise SessionError("a front end introduces itself once")
+            raise SessionError("the client has already introduced itself")
         operator = self._state().operator(introduction.operator)
         if operator is None:
             raise UnknownOperator("not an operator of the domain")
@@ -211,7 +211,7 @@ class FrontEndConnection(ChannelHandler):
     def _introduced_operator(self, permission: Permission) -> OperatorId:
         """Return the connection's operator; raises a Refusal unless it currently has this permission."""
         if self._audience is None:
-            raise SessionError("a front end introduces itself first")
+            raise SessionError("the client must introduce itself first")
         operator = self._state().operator(self._audience)
         if operator is None or permission not in operator.permissions:
             raise NotPermitted(f"the operator may not {permission.name.lower()}")
@@ -220,7 +220,7 @@ class FrontEndConnection(ChannelHandler):
     def _answer(self, request: authentication.IdentityRequest) -> None:
         self._introduced_operator(Permission.IDENTIFY)
         if self._identity is None:
-            raise NotPermitted("no requests of identity services")
+            raise NotPermitted("this service does not accept STS and IAM requests")
         self._start_task(self._answer_later(self._identity, request))
 
     async def _answer_later(self, identity: IdentityRequests, request: authentication.IdentityRequest) -> None:

@@ -40,11 +40,11 @@ def open_session(token: bytes, keys: SealingKeys) -> OpenedToken:
         raise FormatError("not a session token") from None
     header = content[:1] if content[:1] == _FIRST else content[: 1 + _GENERATION]
     if header[:1] not in (_FIRST, _LATER) or b64encode(content) != token:
-        raise FormatError("not a session token of this version in its one form")
+        raise FormatError("the session token has an unknown version or a non-canonical encoding")
     generation = int.from_bytes(header[1:], "big") or 1
     for key in keys:
         if key.generation == generation:
             nonce, sealed = content[len(header) : len(header) + NONCE], content[len(header) + NONCE :]
             opened = unseal(key.secret, Label.CREDENTIAL_SESSION, nonce, sealed, header)
             return OpenedToken(SESSION.decode(opened), key)
-    raise SealError("the key of the session is not in use any more")
+    raise SealError("the key that sealed the session token is no longer in use")

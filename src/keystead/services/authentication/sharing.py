@@ -78,7 +78,7 @@ class RegisterSharing:
     def note_older(self) -> None:
         """Count and report that the database has an older store than this host."""
         self.went_back += 1
-        self._report("the database has an older register than this host, which refuses it and stores the newest again")
+        self._report("the database has an older identity store than this host, which writes its own version back")
 
     async def look_at_database(self, database: Database) -> None:
         """Apply the database's changes that this host lacks, and publish those that the database lacks."""
@@ -95,7 +95,7 @@ class RegisterSharing:
                 self._looks_without_key += 1
                 self.lacks_key = self._looks_without_key > _PATIENCE
                 if self.lacks_key:
-                    self._report(f"{error}: no host gives it. See keystead principal reinstate")
+                    self._report(f"{error}: no other host supplies that key. See keystead principal reinstate")
 
     async def look_at_hosts(self, clients: Sequence[RegisterClient]) -> None:
         """Apply the changes of other hosts that this host lacks."""
@@ -113,7 +113,7 @@ class RegisterSharing:
 
     def _announce_merge(self, merge: Merge) -> None:
         conflicts = f"; check {', '.join(merge.conflicts[:_MAX_REPORTED_CONFLICTS])}" if merge.conflicts else ""
-        self._report(f"merged a fork of the register into generation {merge.generation}{conflicts}")
+        self._report(f"merged a fork of the identity store into generation {merge.generation}{conflicts}")
         self._record_merge(merge)
 
     async def _ask(
@@ -124,7 +124,7 @@ class RegisterSharing:
         except PeerUnavailable:
             return None
         except Refusal as refusal:
-            self._report(f"another host gave a false answer: {refusal}")
+            self._report(f"another host sent an invalid response: {refusal}")
             return None
 
     @contextmanager

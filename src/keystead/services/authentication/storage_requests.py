@@ -11,9 +11,9 @@ from typing import Final, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
+from keystead.core.identities.caller import attached_policies, caller_of
 from keystead.core.identities.last_used import LastUseTracker
 from keystead.core.identities.sealing_keys import SealingKeys
-from keystead.core.identities.session import attached_policies, caller_of
 from keystead.core.objects import access, buckets, conditions, existence, key_requests, new_buckets, requests
 from keystead.core.objects.buckets import Bucket
 from keystead.core.objects.policy_mistakes import require_effective_denies

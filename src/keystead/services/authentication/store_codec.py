@@ -18,7 +18,7 @@ from keystead.core.identities.splice import Splice, find_splice
 from keystead.errors import FormatError
 
 _FIELDS_BEFORE_HISTORY: Final = 10
-_NAME: Final = "a register of identities"
+_NAME: Final = "an identity store"
 _NIL: Final = b"\xc0"
 _ARN_PARTS: Final = 6
 _KINDS: Final = frozenset({"root", "user", "role"})

@@ -66,7 +66,7 @@ def test_root_users_users_and_roles_are_identities(name: str, prefix: str) -> No
 )
 def test_other_arns_are_not_identities(name: str) -> None:
     """In particular sessions."""
-    with pytest.raises(UsageError, match="is no identity"):
+    with pytest.raises(UsageError, match="is not a root user"):
         unique_id_prefix(name)
 
 
@@ -98,7 +98,7 @@ def test_access_keys_can_be_rotated() -> None:
         register = add_access_key(register, ALICE.arn, AccessKey(f"AKIA{number}", b"secret"))
     with pytest.raises(ForbiddenError, match="already"):
         add_access_key(register, ALICE.arn, KEY)
-    with pytest.raises(ForbiddenError, match="has no access keys"):
+    with pytest.raises(ForbiddenError, match="cannot have access keys"):
         add_access_key(register, APP.arn, KEY)
     assert [key.id for key in find_identity(remove_access_key(register, "AKIA0"), ALICE.arn).keys] == ["AKIA1"]
     with pytest.raises(NotFoundError):
@@ -118,7 +118,7 @@ def test_a_root_user_with_policies_cannot_be_removed_before_the_others() -> None
     bob = Identity("arn:aws:iam::210987654321:user/bob", "AIDABOB")
     register = put_identity(put_identity(REGISTER, other), bob)
     assert account_policies(register) == {ROOT.account: (), other.account: ("{}",)}
-    with pytest.raises(ForbiddenError, match="hold for others"):
+    with pytest.raises(ForbiddenError, match="apply to other principals"):
         remove_identity(register, other.arn)
     assert remove_identity(remove_identity(register, bob.arn), other.arn) == REGISTER
     assert remove_identity(put_identity(register, replace(other, policies=())), other.arn) == (*REGISTER, bob)

@@ -57,7 +57,7 @@ def test_only_role_sessions_have_names_policies_and_tags(members: dict[str, Any]
     check_session(*session_of("role", **members))
     check_session(*session_of("user", second_factor=True))
     for kind in ("root", "user"):
-        with pytest.raises(UsageError, match="is no role"):
+        with pytest.raises(UsageError, match="is not a role"):
             check_session(*session_of(kind, **members))
 
 

@@ -97,7 +97,7 @@ def test_a_form_with_two_readings_or_none_is_refused(body: bytes, code: str) -> 
         (b"&RoleArn=" + ROLE.encode() + b"&RoleSessionName=ab&DurationSeconds=x", "Member must be a number"),
         (b"&RoleArn=" + ROLE.encode() + b"&RoleSessionName=ab&Tags.member.1.Key=a", "missing required field `Value`"),
         (b"&RoleArn=" + ROLE.encode() + b"&RoleSessionName=ab&Policies=a", "AssumeRole has no parameter Policies."),
-        (b"&RoleArn=" + ROLE.encode() + b"&RoleSessionName=ab&PolicyArns=null", "A number or a list is null."),
+        (b"&RoleArn=" + ROLE.encode() + b"&RoleSessionName=ab&PolicyArns=null", "A number or a list must not be null."),
     ],
 )
 def test_parameters_are_those_of_the_service_model(given: bytes, message: str) -> None:

@@ -258,7 +258,7 @@ def fill(clients: IdentityClients, account: str, size: int) -> None:
 
 @pytest.mark.parametrize(
     ("account", "size", "told"),
-    [(ACCOUNT, room.OF_ACCOUNT, "SizePerAccount"), ("444455556666", room.OF_ALL, "register of identities is full")],
+    [(ACCOUNT, room.OF_ACCOUNT, "SizePerAccount"), ("444455556666", room.OF_ALL, "identity store is full")],
     ids=["by itself", "with others"],
 )
 def test_no_account_makes_the_register_too_long_for_other_hosts(

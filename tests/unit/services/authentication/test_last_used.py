@@ -14,6 +14,7 @@ from keystead.persistence.shared_last_uses import read_last_uses, replace_last_u
 from keystead.services.authentication.last_use_store import FILE_NAME, LastUseStore
 from tests.simulators.identity_clients import ACCOUNT, REGION, IdentityClients
 from tests.simulators.simulated_host import START
+from tests.unit.services.authentication.test_authenticator import FRONT_END, authenticator_of, signed, vouchers
 from tests.unit.services.authentication.test_storage_requests import Service
 
 USER = Identity(f"arn:aws:iam::{ACCOUNT}:user/ada", "AIDAADA", keys=(LongTermKey("ONE", b""), LongTermKey("TWO", b"")))
@@ -42,6 +43,14 @@ def test_iam_reports_the_use_of_a_role() -> None:
     assert root.get_role(RoleName="batch")["Role"]["RoleLastUsed"] == {}
     clients.client("sts", clients.session(arn, name="nightly")).get_caller_identity()
     assert root.get_role(RoleName="batch")["Role"]["RoleLastUsed"].keys() == {"LastUsedDate", "Region"}
+
+
+def test_requests_for_keys_count() -> None:
+    authenticator, credentials = authenticator_of()
+    request, now = signed(credentials)
+    authenticator.authenticate(request, FRONT_END, vouchers(), now)
+    use = authenticator.last_uses.uses[credentials.access_key]
+    assert (use.time, use.service) == (now, "kms")
 
 
 def test_requests_for_objects_count() -> None:

@@ -48,7 +48,7 @@ def test_a_database_that_shows_an_old_register_withholds_no_revocation():
     assert first.sharing.went_back
     hosts.look()
     assert second.sharing.went_back
-    assert "older register" in second.problems[0]
+    assert "older identity store" in second.problems[0]
     hosts.database.shown = None
     hosts.look()
     went_back = [host.sharing.went_back for host in hosts.all]

@@ -85,6 +85,7 @@ def count_executed_lines(service):
         for kind, body, key in (
             ("iam", "Action=CreateUser&UserName=ada", service.root),
             ("iam", "Action=GetRole&RoleName=app", service.root),
+            ("iam", "Action=ListRoles", service.root),
             ("sts", f"Action=AssumeRole&RoleArn={quote(IAM)}role/app&RoleSessionName=job", service.user),
         ):
             assert (await service.requests.answer(signed_request(kind, body, key), START)).status == 200

@@ -60,7 +60,7 @@ def _key(user: Identity, key_id: str) -> LongTermKey:
 def _update(asked: Asked, request: iam_shapes.UpdateAccessKeyRequest) -> Done:
     user = signer_or_subject("iam:UpdateAccessKey", asked, request)
     if request.status not in _STATUSES.values():
-        raise ServiceError("InvalidInput", "An access key can be made Active or Inactive.")
+        raise ServiceError("InvalidInput", "The status of an access key must be Active or Inactive.")
     before = _key(user, request.access_key_id)
     after = replace(before, active=request.status == _STATUSES[True])
     keys = tuple([after if key is before else key for key in user.keys])

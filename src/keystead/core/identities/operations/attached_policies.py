@@ -32,7 +32,9 @@ def checked_policy(text: str) -> str:
     """Validate a policy and return it as compact JSON; raises ServiceError MalformedPolicyDocument, LimitExceeded."""
     document = parse(text, PolicyKind.IDENTITY)
     if next(find_impossible_arns(document), None) is not None:  # a Deny on it would deny nothing
-        raise malformed("The ARN of a bucket or object has no region and no account, and an IAM ARN has no region.")
+        raise malformed(
+            "A bucket or object ARN must have no region and no account, and an IAM ARN must have no region."
+        )
     sids = [statement.sid for statement in document.statements if statement.sid]
     if len(set(sids)) < len(sids):
         raise malformed("Statement IDs (SID) in a single policy must be unique.")

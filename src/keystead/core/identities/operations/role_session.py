@@ -71,9 +71,7 @@ def open_session(asked: Asked, role: Identity, request: RoleRequest, **members: 
         **members,
     )
     if asked.index.session_ends.was_ended(session):
-        raise ServiceError(
-            "ExpiredToken", "An operator has ended sessions that began when this chain did. Log in again."
-        )
+        raise ServiceError("ExpiredToken", "An operator has revoked the sessions of this role chain. Log in again.")
     seconds = _seconds(request.duration_seconds, role, session)
     session = msgspec.structs.replace(session, expires=asked.now + seconds * 1000)
     if session.size > SIZE:
@@ -112,7 +110,7 @@ def _managed(asked: Asked, role: Identity, named: Iterable[PolicyDescriptorType]
     """Yield the current documents of managed policies; raises ServiceError if the role's account lacks one."""
     arns = [one.arn for one in named]
     if len(arns) > _MOST_MANAGED:
-        raise invalid(f"At most {_MOST_MANAGED} managed policies can limit a session.")
+        raise invalid(f"At most {_MOST_MANAGED} managed policies can be used as session policies.")
     texts = asked.index.policy_texts
     for arn in arns:
         if arn is None or arn not in texts or arn.split(":")[4] != role.account:

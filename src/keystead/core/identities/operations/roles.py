@@ -50,7 +50,9 @@ def _shown(role: Identity, names: PrincipalNames, **more: Content) -> dict[str, 
 def _refuse_sign_in(seconds: int | None) -> None:
     """Raise ServiceError InvalidInput if MaxSigninSessionDuration is set, because it would have no effect."""
     if seconds is not None:
-        raise ServiceError("InvalidInput", "MaxSigninSessionDuration is not supported: nobody signs in to a console.")
+        raise ServiceError(
+            "InvalidInput", "MaxSigninSessionDuration is not supported: Keystead has no AWS console sign-in."
+        )
 
 
 def _create_role(asked: Asked, request: iam_shapes.CreateRoleRequest) -> Done:

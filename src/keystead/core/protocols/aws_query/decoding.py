@@ -61,13 +61,13 @@ def decode(body: bytes) -> Form:
         name, equals, value = pair.partition(b"=")
         decoded = _text(name)
         if not equals or decoded in texts:
-            raise invalid("The request is not a form in which each parameter has one value.")
+            raise invalid("The request must be a form in which each parameter has exactly one value.")
         texts[decoded] = _text(value)
     action, version = texts.pop("Action", ""), texts.pop("Version", "")
     for service, known in VERSIONS.items():
         if version == known and action:
             return Form(service, action, _nested(texts))
-    raise ServiceError("InvalidAction", "The request names no operation of AWS STS or AWS IAM, with its version.")
+    raise ServiceError("InvalidAction", "The request must have an Action and a supported Version of STS or IAM.")
 
 
 def invalid(message: str) -> ServiceError:
@@ -81,7 +81,7 @@ def _text(encoded: bytes) -> str:
     try:
         text = unquote_to_bytes(encoded.replace(b"+", b" ")).decode()
     except UnicodeDecodeError:
-        raise invalid("A parameter is not text in UTF-8.") from None
+        raise invalid("A parameter is not valid UTF-8.") from None
     if UNPRINTABLE.search(text):
         raise invalid("A parameter has a character that is not allowed.")
     return text
@@ -98,10 +98,10 @@ def _nested(texts: Mapping[str, str]) -> dict[str, Value]:
         for part in path:
             found = inner.setdefault(part, {})
             if not isinstance(found, dict):
-                raise invalid(f"The parameter {part} is both a text and a structure.")
+                raise invalid(f"The parameter {part} is both a string and a structure.")
             inner = found
         if last in inner:
-            raise invalid(f"The parameter {name} is both a text and a structure.")
+            raise invalid(f"The parameter {name} is both a string and a structure.")
         inner[last] = text
     return {name: _listed(value) for name, value in root.items()}
 
@@ -136,7 +136,7 @@ def parameters(form: Form, shape: type[S]) -> S:
         errors = "error" if len(clauses) == 1 else "errors"
         raise invalid(f"{len(clauses)} validation {errors} detected: {'; '.join(clauses)}") from None
     if len(request.present()) < len(given):  # msgspec treats the string "null" as a missing number or list
-        raise invalid("A number or a list is null.")
+        raise invalid("A number or a list must not be null.")
     return request
 
 
