@@ -308,7 +308,8 @@ def test_init_gives_files_to_the_users_of_the_units() -> None:
     for path in SERVICES:
         folder = folder_of(role_of(path) if "@" not in path.name else f"{role_of(path)}-1")
         service = parse(path)["Service"]
-        assert [folder.user], [folder.group] == (service["User"], service["Group"])
+        group = "keystead-to-link" if folder.user == "keystead-database" else folder.group  # only the link connects
+        assert ([folder.user], [group]) == (service["User"], service["Group"])
     tmpfiles = [line.split() for line in (FOLDER / "keystead.tmpfiles.conf").read_text().splitlines() if line[0] == "d"]
     for folder in (DOMAIN_FOLDER, REPOSITORY_FOLDER):
         assert ["d", str(folder.path), f"0{folder.mode:o}", folder.user, folder.group, "-"] in tmpfiles

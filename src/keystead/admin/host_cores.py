@@ -9,15 +9,13 @@ import msgspec
 from keystead.admin.placing import inside
 from keystead.core.text import decode_text
 from keystead.errors import NotFoundError
-from keystead.host import cores, production, role_configuration, roles
+from keystead.host import cores, production, roles
 from keystead.host.configuration import load
+from keystead.host.configuring import SERVICES
 from keystead.host.system import HostDisk
 from keystead.host.terminal import Exit, print_message, show, show_json
 
-_KINDS: Final[dict[str, type[msgspec.Struct]]] = {
-    roles.AUTHENTICATION: role_configuration.AuthenticationConfiguration,
-    roles.CRYPTOGRAPHY: role_configuration.CryptographyConfiguration,
-}
+_KINDS: Final = {name: SERVICES[name].schema for name in (roles.AUTHENTICATION, roles.CRYPTOGRAPHY)}
 _FIELD: Final = re.compile(r"^cores[ \t]*=.*$", re.MULTILINE)
 _FIRST_FIELD: Final = re.compile(r"^(?![#\s])", re.MULTILINE)
 _FIRST_TABLE: Final = re.compile(r"^[ \t]*\[", re.MULTILINE)

@@ -6,7 +6,7 @@ and identity services are operators of the domain, so the command ends with the 
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Final, cast
+from typing import Any, Final, cast
 from urllib.parse import parse_qsl, urlsplit
 
 import msgspec
@@ -26,24 +26,17 @@ from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, NotFoundError
 from keystead.host import added_service, endpoint, production, role_configuration, roles
 from keystead.host.configuration import load
+from keystead.host.configuring import SERVICES, SINGLE_SERVICES, Settings
 from keystead.host.data_directory import DataDirectory
+from keystead.host.listener import format_url
 from keystead.host.operators import PERMISSIONS
 from keystead.host.terminal import Exit, print_message, show_json
 from keystead.primitives.openssh import OperatorPublic
 
 _FRONT_END_FOLDER: Final = production.STATE / roles.CRYPTOGRAPHY
-_PUBLISHED_KEYS: Final = {roles.AUDIT: production.ARCHIVER_KEY, roles.KEY_STORES: production.KEY_STORES_KEY}
-"""Services that the host's modules know by a public key file, and not from the domain."""
-_FIELDS_OF_OPTIONS: Final = {
-    roles.STORAGE: "object_store",
-    roles.FETCHER: "hosts",
-    roles.AUDIT: "destinations",
-    roles.IDENTITY: "tls_cert",
-}
-"""The field of a service's configuration that the command's option sets."""
 
 
-class ServiceOptions(msgspec.Struct, frozen=True, kw_only=True):
+class ServiceOptions(Settings, frozen=True, kw_only=True):
     """The service to add, and the options of ``keystead init`` that concern it."""
 
     role: str
@@ -51,9 +44,10 @@ class ServiceOptions(msgspec.Struct, frozen=True, kw_only=True):
     object_store: ObjectStoreAccess | None = None
     identity_tls_cert: Path | None = None
     identity_tls_key: Path | None = None
-    issuer_hosts: tuple[str, ...] = ()
-    audit_archives: tuple[str, ...] = ()
-    audit_keep: int = role_configuration.AUDIT_KEEP
+
+    def select_changed_settings(self) -> dict[str, Any]:
+        """Return the settings that differ from their defaults, by name."""
+        return {name: value for name, value in self.settings().items() if value != getattr(Settings(), name)}
 
 
 class ServiceReport(msgspec.Struct, frozen=True):
@@ -129,7 +123,8 @@ def _read_host(root: Path) -> _Host:
         raise NotFoundError(f"there is no production host in {root}", "make one with keystead init")
     if root == Path("/") and not units.are_installed():
         raise ForbiddenError("this host has no systemd units", "see docs/how-to/containers.md for containers")
-    types = dict(added_service.TYPES) | dict.fromkeys(roles.read_roster(state), role_configuration.ModuleConfiguration)
+    types = {service.name: service.schema for service in SINGLE_SERVICES if service.name != roles.DATABASE}
+    types |= dict.fromkeys(roles.read_roster(state), role_configuration.ModuleConfiguration)
     paths = {role: folder / f"{role}.toml" for role in types}
     configurations = {role: load(path, types[role]) for role, path in paths.items() if path.exists()}
     domain = read_domain(DomainSource(data=state)).state
@@ -167,8 +162,7 @@ def _build_host_options(host: _Host, service: ServiceOptions) -> HostOptions:
         identity=service.role == roles.IDENTITY,
         identity_tls_cert=service.identity_tls_cert,
         identity_tls_key=service.identity_tls_key,
-        issuer_hosts=service.issuer_hosts,
-        audit_archives=service.audit_archives,
+        **service.select_changed_settings(),
     )
 
 
@@ -194,12 +188,10 @@ def _plan_configurations(
     choices = replace(
         without,
         object_store=without.object_store if service.object_store is None else service.object_store.url,
-        identity=_choose_identity_certificate(options) if options.identity else None,
+        identity=production_host.choose_identity_certificate(options) if options.identity else None,
         events=role == roles.EVENTS,
-        issuer_hosts=service.issuer_hosts,
-        audit_archives=service.audit_archives,
-        audit_keep=service.audit_keep,
         key_stores=production.KEY_STORES_BACKING if role == roles.KEY_STORES else None,
+        **service.select_changed_settings(),
     )
     wanted = added_service.configure_service(role, host.configurations, without, choices)
     if role == roles.STORAGE:
@@ -207,16 +199,6 @@ def _plan_configurations(
     if role in host.configurations:
         _require_same_option(role, host.configurations[role], wanted.pop(role))
     return choices, wanted
-
-
-def _choose_identity_certificate(options: HostOptions) -> production.IdentityService:
-    """Return the operator's certificate, or a self-signed one if the front end has such a one, or none."""
-    certificate, key, names = options.identity_tls_cert, options.identity_tls_key, options.tls_names
-    if certificate is not None:
-        names = up.names_in(inside(options.root, certificate))
-    elif names:
-        certificate, key = production.IDENTITY_CERTIFICATE, production.IDENTITY_CERTIFICATE_KEY
-    return production.IdentityService(up.known_as(options.host, names), certificate, key)
 
 
 def _check_backing(root: Path) -> None:
@@ -230,8 +212,8 @@ def _check_backing(root: Path) -> None:
 
 def _require_same_option(role: str, current: msgspec.Struct, wanted: msgspec.Struct) -> None:
     """Raise ForbiddenError if the host has the service with another setting, which the command would ignore."""
-    field = _FIELDS_OF_OPTIONS.get(role)
-    if field is not None and getattr(current, field) != getattr(wanted, field):
+    field = SERVICES[role].option_field
+    if field and getattr(current, field) != getattr(wanted, field):
         raise ForbiddenError(
             f"this host already has that service, with {field} = {getattr(current, field)!r}",
             f"edit {production.CONFIGURATION / role}.toml, and run systemctl restart {units.name_of(role)}",
@@ -265,20 +247,17 @@ def _write_secrets(host: _Host, role: str, options: HostOptions) -> OperatorPubl
                 service_files.write_private_file(host.root, role, name, files.read_of_role(inside(host.root, source)))
     if options.identity and options.tls_names and options.identity_tls_cert is None:
         service_files.ensure_identity_certificate(host.root, options.tls_names)
-    if role not in PERMISSIONS and role not in _PUBLISHED_KEYS:
+    if role not in PERMISSIONS and not SERVICES[role].publishes_key:
         return None
     public_key = service_files.ensure_operator_key(host.root, role)
-    if role in _PUBLISHED_KEYS:
-        service_files.write_public_file(host.root, _PUBLISHED_KEYS[role], f"{public_key.line(role)}\n".encode())
+    if SERVICES[role].publishes_key:
+        path = production.CONFIGURATION / f"{role}.pub"
+        service_files.write_public_file(host.root, path, f"{public_key.line(role)}\n".encode())
     return public_key
 
 
 def _extend_endpoint(reached_at: endpoint.Endpoint, role: str, choices: production.Choices) -> endpoint.Endpoint:
     """Return the addresses that ``keystead env`` and ``keystead status`` use, with that of a new service."""
-
-    def format_url(name: str, port: int, certificate: Path | None) -> str:
-        return f"{'http' if certificate is None else 'https'}://{f'[{name}]' if ':' in name else name}:{port}"
-
     if role == roles.STORAGE and not reached_at.storage:
         return replace(reached_at, storage=format_url(choices.known_as, production.STORAGE_PORT, choices.tls_cert))
     if (identity := choices.identity) is not None and not reached_at.identity:

@@ -28,6 +28,7 @@ from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageError
 from keystead.host import other_hosts, production, role_configuration, roles, system
 from keystead.host.configuration import dump, load
+from keystead.host.configuring import SERVICES
 from keystead.host.data_directory import DOMAIN, DataDirectory, Installation
 from keystead.host.folders import read_regular
 from keystead.host.operators import PERMISSIONS
@@ -313,13 +314,12 @@ def _apply(directory: DataDirectory, options: HostOptions, invitation: Invitatio
         disk.write(file, content)
     read_domain(DomainSource(data=directory.path, directory=directory.path / DOMAIN, domain=invitation.domain))
     randomness = SystemRandomness()
-    is_wanted = {roles.STORAGE: options.object_store is not None, roles.IDENTITY: options.identity}
     operators = {
         role: first_start.key_of_service(directory.path / roles.operator_key_file(role), role, randomness).public.line(
             role
         )
         for role in PERMISSIONS
-        if is_wanted.get(role, True)
+        if role == roles.LINK or SERVICES[role].is_enabled(options)
     }
     member, *further = [
         Member.of(

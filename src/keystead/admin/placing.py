@@ -12,26 +12,14 @@ from typing import Final
 from keystead.bootstrap.supervisor.first_start import key_of_service
 from keystead.errors import ForbiddenError, FormatError
 from keystead.host import data_directory, endpoint, folders, open_folders, production, roles
+from keystead.host.configuring import SERVICES, SINGLE_SERVICES
 from keystead.host.system import HostClock, HostDisk
 from keystead.primitives.certificates import self_signed
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 
 PLACED: Final[Mapping[str, production.Folder]] = {
-    **{
-        role: production.folder_of(role)
-        for role in (
-            roles.COORDINATOR,
-            roles.AUTHENTICATION,
-            roles.CRYPTOGRAPHY,
-            roles.STORAGE,
-            roles.IDENTITY,
-            roles.KEY_STORES,
-            roles.LINK,
-            roles.AUDIT,
-            roles.EVENTS,
-        )
-    },
+    **{name: production.folder_of(name) for name, service in SERVICES.items() if service.has_state},
     production.DOMAIN.name: production.DOMAIN_FOLDER,
     production.REPOSITORY.name: production.REPOSITORY_FOLDER,
 }
@@ -170,17 +158,7 @@ def make_runtime_directories(root: Path, modules: tuple[str, ...], accounts: pro
     runtime = inside(root, production.RUNTIME)
     runtime.mkdir(mode=0o755, parents=True, exist_ok=True)
     runtime.chmod(0o755)
-    services = (
-        roles.COORDINATOR,
-        roles.AUTHENTICATION,
-        roles.CRYPTOGRAPHY,
-        roles.IDENTITY,
-        roles.FETCHER,
-        roles.KEY_STORES,
-        roles.LINK,
-        roles.EVENTS,
-        roles.METRICS,
-    )
+    services = [service.name for service in SINGLE_SERVICES if service.has_container]
     folders = {role: production.folder_of(role) for role in (*modules, *services)}
     for name, folder in (folders | {roles.AUDIT: production.TRAILS_FOLDER}).items():
         (runtime / name).mkdir(exist_ok=True)

@@ -320,12 +320,13 @@ def _choices(
         password=options.has_credentials,
         known_as=up.known_as(options.host, names),
         object_store=None if options.object_store is None else options.object_store.url,
-        identity=_identity(options) if options.identity else None,
+        identity=choose_identity_certificate(options) if options.identity else None,
         metrics_host=RUNNERS[options.layout].metrics_host,
     )
 
 
-def _identity(options: HostOptions) -> production.IdentityService:
+def choose_identity_certificate(options: HostOptions) -> production.IdentityService:
+    """Return the identity service's certificate: the operator's, a self-signed one for ``tls_names``, or none."""
     certificate, key, names = options.identity_tls_cert, options.identity_tls_key, options.tls_names
     if certificate is not None:
         names = up.names_in(placing.inside(options.root, certificate))

@@ -11,21 +11,12 @@ from keystead.admin.next_steps import Problem
 from keystead.errors import OperatorError
 from keystead.host import production, roles
 from keystead.host.configuration import load
+from keystead.host.configuring import SERVICES
 from keystead.host.role_configuration import MetricsConfiguration
 from keystead.transport.monitoring import read_reports
 from keystead.transport.unix import UnixNetwork, is_listening
 
-_OPTIONAL_ROLES: Final = (
-    roles.STORAGE,
-    roles.IDENTITY,
-    roles.EVENTS,
-    roles.FETCHER,
-    roles.AUDIT,
-    roles.KEY_STORES,
-    roles.LINK,
-    roles.DATABASE,
-    roles.METRICS,
-)
+_OPTIONAL_ROLES: Final = [name for name, service in SERVICES.items() if service.enabled_by]
 """The front end and the coordinator report on the other roles."""
 _CONNECT_TIMEOUT_SECONDS: Final = 1.0
 

@@ -16,6 +16,7 @@ from keystead.bootstrap.supervisor.first_start import key_of_service
 from keystead.errors import ForbiddenError, NotFoundError, UsageError
 from keystead.host import configuration, cores, data_directory, endpoint, production, roles, terminal
 from keystead.host.data_directory import Installation
+from keystead.host.listener import format_url
 from keystead.host.operators import PERMISSIONS
 from keystead.host.system import HostClock, HostDisk
 from keystead.persistence import sqlite
@@ -293,19 +294,14 @@ def require_no_keys(repository: Path) -> None:
 
 def _endpoint(options: HostOptions, choices: production.Choices) -> endpoint.Endpoint:
     """Return the addresses for clients."""
-    scheme = "http" if choices.tls_cert is None else "https"
-
-    def url(host: str, port: int) -> str:
-        return f"{scheme}://{f'[{host}]' if ':' in host else host}:{port}"
-
-    known_as, identity = choices.known_as, choices.identity
+    known_as, identity, certificate = choices.known_as, choices.identity, choices.tls_cert
     return endpoint.Endpoint(
-        url(known_as, options.port),
+        format_url(known_as, options.port, certificate),
         choices.region,
         options.host,
         endpoint.SEPARATED,
-        storage="" if choices.object_store is None else url(known_as, production.STORAGE_PORT),
-        identity="" if identity is None else url(identity.known_as, production.IDENTITY_PORT),
+        storage="" if choices.object_store is None else format_url(known_as, production.STORAGE_PORT, certificate),
+        identity="" if identity is None else format_url(identity.known_as, production.IDENTITY_PORT, certificate),
     )
 
 

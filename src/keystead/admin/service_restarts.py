@@ -1,33 +1,24 @@
 """Starts a service that was added to a host under systemd, and restarts the roles that must learn of it."""
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from keystead.admin import units
 from keystead.admin.console import command
 from keystead.admin.health import Health, health_of
 from keystead.errors import ForbiddenError, UnreachableError
-from keystead.host import production, roles
+from keystead.host import production
+from keystead.host.configuring import SERVICES
 from keystead.host.terminal import print_message
 
 RESTART_TIMEOUT_SECONDS: Final = 120.0
 _POLL_INTERVAL_SECONDS: Final = 0.2
-_MODULES: Final = "modules"
-_DEPENDENT_ROLES: Final[Mapping[str, tuple[str, ...]]] = {
-    roles.EVENTS: (_MODULES,),
-    roles.AUDIT: (roles.AUTHENTICATION, _MODULES),
-    roles.FETCHER: (roles.AUTHENTICATION,),
-    roles.KEY_STORES: (roles.AUTHENTICATION, roles.CRYPTOGRAPHY, roles.STORAGE, _MODULES),
-}
-"""The roles that read their settings for a service only when they start. The others reread them while they run."""
 
 
 def list_dependent_roles(service: str, configured: Sequence[str]) -> list[str]:
     """Return which of the host's roles must restart for a service, in order."""
-    modules = [role for role in configured if roles.is_module(role)]
-    wanted = [role for name in _DEPENDENT_ROLES.get(service, ()) for role in (modules if name == _MODULES else [name])]
-    return [role for role in wanted if role in configured]
+    return [name for kind in SERVICES[service].dependents for name in configured if name.partition("-")[0] == kind]
 
 
 def is_host_running() -> bool:

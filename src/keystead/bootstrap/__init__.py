@@ -9,7 +9,10 @@ from typing import Self
 
 
 class RoleName(StrEnum):
-    """What operators call a process, as in ``keystead serve ROLE``. Its recipe has the name of the service."""
+    """What operators call a process, as in ``keystead serve ROLE``. Its recipe has the name of the service.
+
+    The names repeat those in the table of services, so that a security module does not have to load the table.
+    """
 
     recipe: str
 

@@ -5,28 +5,13 @@ the files that the host has, so the result is that of ``keystead init`` with the
 """
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
 from keystead.host import production, role_configuration, roles
 from keystead.host.configuration import Configuration
-
-TYPES: Final[Mapping[str, type[msgspec.Struct]]] = {
-    roles.COORDINATOR: role_configuration.CoordinatorConfiguration,
-    roles.AUTHENTICATION: role_configuration.AuthenticationConfiguration,
-    roles.CRYPTOGRAPHY: role_configuration.CryptographyConfiguration,
-    roles.LINK: role_configuration.LinkConfiguration,
-    roles.METRICS: role_configuration.MetricsConfiguration,
-    roles.STORAGE: role_configuration.StorageConfiguration,
-    roles.IDENTITY: role_configuration.IdentityConfiguration,
-    roles.EVENTS: role_configuration.EventsConfiguration,
-    roles.FETCHER: role_configuration.FetcherConfiguration,
-    roles.AUDIT: role_configuration.AuditConfiguration,
-    roles.KEY_STORES: role_configuration.KeyStoresConfiguration,
-}
-"""The type of each role's configuration, except for modules."""
 
 
 def configure_service(

@@ -1,11 +1,12 @@
-"""The settings that people choose for a host, and the configuration of each role that follows from them.
+"""The table of services, the settings of a host, and the configuration that each service gets from those settings.
 
-There is one function for each role. ``keystead up`` and hosts in production differ in ``Paths``.
+``SERVICES``, at the end, has one row for each service. Every layout (``keystead up``, systemd, containers, Kubernetes)
+reads it, and so do ``keystead status`` and ``keystead host add-service``. The layouts differ in their ``Paths``.
 """
 
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Final, Literal
 
 import msgspec
 
@@ -196,7 +197,9 @@ def authentication(
     )
 
 
-def fetcher(settings: Settings, paths: Paths) -> role_configuration.FetcherConfiguration:
+def fetcher(
+    settings: Settings, _region: role_configuration.RegionOfDomain, paths: Paths
+) -> role_configuration.FetcherConfiguration:
     """Return the configuration of the fetcher."""
     return role_configuration.FetcherConfiguration(
         listen=paths.address(roles.FETCHER),
@@ -305,7 +308,9 @@ def key_stores(
     )
 
 
-def audit(settings: Settings, paths: Paths) -> role_configuration.AuditConfiguration:
+def audit(
+    settings: Settings, _region: role_configuration.RegionOfDomain, paths: Paths
+) -> role_configuration.AuditConfiguration:
     """Return the configuration of the archiver."""
     return role_configuration.AuditConfiguration(
         directory=str(paths.state / roles.AUDIT),
@@ -317,7 +322,9 @@ def audit(settings: Settings, paths: Paths) -> role_configuration.AuditConfigura
     )
 
 
-def events(region: role_configuration.RegionOfDomain, paths: Paths) -> role_configuration.EventsConfiguration:
+def events(
+    _settings: Settings, region: role_configuration.RegionOfDomain, paths: Paths
+) -> role_configuration.EventsConfiguration:
     """Return the configuration of a region's event reader."""
     return role_configuration.EventsConfiguration(
         directory=str(paths.state / roles.EVENTS),
@@ -345,3 +352,158 @@ def metrics(
 
 def _text(path: Path | None) -> str | None:
     return None if path is None else str(path)
+
+
+class Service(msgspec.Struct, frozen=True):
+    """A row of the table of services."""
+
+    name: str
+    """Names its command, unit, directories and configuration file. In production it runs as ``keystead-NAME``."""
+    schema: type[msgspec.Struct]
+    enabled_by: str = ""
+    """The setting that enables the service if it is set; empty if the service is not optional."""
+    configure: Callable[[Settings, role_configuration.RegionOfDomain, Paths], msgspec.Struct] | None = None
+    """Builds its configuration; None if the layouts do that, because they supply further arguments."""
+    user_id: int | None = None
+    """ID of its user and group in containers. IDs never change, because they are stored on volumes."""
+    socket_group_id: int | None = None
+    """ID of ``keystead-to-NAME``, the group that may connect to its socket; None if it has no such socket."""
+    permission: str = ""
+    """Its permission as an operator of the domain, as in ``--permission``; empty if it is not an operator."""
+    publishes_key: bool = False
+    """Whether the security modules of its host trust it through a public key file instead of through the domain."""
+    has_state: bool = False
+    """Whether it has a directory in a data directory, which ``keystead init`` moves into place."""
+    has_container: bool = True
+    """Whether the containers layout creates a directory for its sockets."""
+    is_per_region: bool = False
+    """Whether ``keystead up`` runs it once for each region, instead of once for the host."""
+    dependents: tuple[str, ...] = ()
+    """Services that ``add-service`` restarts, in order, because they read their settings for it only at startup."""
+    option_field: str = ""
+    """The configuration field that its ``add-service`` option sets."""
+
+    @property
+    def user(self) -> str:
+        """The name of its user in production."""
+        return f"keystead-{self.name}"
+
+    @property
+    def group(self) -> str:
+        """The name of the group that owns its files and sockets in production."""
+        return self.user if self.socket_group_id is None else f"keystead-to-{self.name}"
+
+    def is_enabled(self, settings: Settings) -> bool:
+        """Return whether a host runs the service. A layout that lacks the enabling setting never does."""
+        return not self.enabled_by or bool(getattr(settings, self.enabled_by, None))
+
+
+_ROWS: Final = (
+    Service(roles.DEVICE, role_configuration.DeviceConfiguration, user_id=7610, socket_group_id=7621),
+    Service(roles.MODULE, role_configuration.ModuleConfiguration, user_id=7601, socket_group_id=7611),
+    Service(
+        roles.COORDINATOR,
+        role_configuration.CoordinatorConfiguration,
+        user_id=7602,
+        socket_group_id=7612,
+        permission="carry",
+        has_state=True,
+        is_per_region=True,
+    ),
+    Service(
+        roles.KEY_STORES,
+        role_configuration.KeyStoresConfiguration,
+        enabled_by="key_stores",
+        user_id=7605,
+        socket_group_id=7615,
+        publishes_key=True,
+        has_state=True,
+        is_per_region=True,
+        dependents=(roles.AUTHENTICATION, roles.CRYPTOGRAPHY, roles.STORAGE, roles.MODULE),
+    ),
+    Service(
+        roles.AUDIT,
+        role_configuration.AuditConfiguration,
+        enabled_by="audit_archives",
+        configure=audit,
+        user_id=7608,
+        publishes_key=True,
+        has_state=True,
+        has_container=False,
+        is_per_region=True,
+        dependents=(roles.AUTHENTICATION, roles.MODULE),
+        option_field="destinations",
+    ),
+    Service(
+        roles.EVENTS,
+        role_configuration.EventsConfiguration,
+        enabled_by="events",
+        configure=events,
+        user_id=7624,
+        socket_group_id=7625,
+        has_state=True,
+        is_per_region=True,
+        dependents=(roles.MODULE,),
+    ),
+    Service(
+        roles.AUTHENTICATION,
+        role_configuration.AuthenticationConfiguration,
+        user_id=7603,
+        socket_group_id=7613,
+        permission="vouch",
+        has_state=True,
+    ),
+    Service(
+        roles.CRYPTOGRAPHY,
+        role_configuration.CryptographyConfiguration,
+        user_id=7604,
+        permission="serve",
+        has_state=True,
+    ),
+    Service(
+        roles.STORAGE,
+        role_configuration.StorageConfiguration,
+        enabled_by="object_store",
+        user_id=7622,
+        permission="serve",
+        has_state=True,
+        has_container=False,
+        option_field="object_store",
+    ),
+    Service(
+        roles.IDENTITY,
+        role_configuration.IdentityConfiguration,
+        enabled_by="identity",
+        user_id=7623,
+        permission="identify",
+        has_state=True,
+        option_field="tls_cert",
+    ),
+    Service(
+        roles.FETCHER,
+        role_configuration.FetcherConfiguration,
+        enabled_by="issuer_hosts",
+        configure=fetcher,
+        user_id=7626,
+        socket_group_id=7627,
+        dependents=(roles.AUTHENTICATION,),
+        option_field="hosts",
+    ),
+    Service(
+        roles.LINK,
+        role_configuration.LinkConfiguration,
+        enabled_by="name",
+        user_id=7606,
+        socket_group_id=7616,
+        permission="link",
+        has_state=True,
+    ),
+    Service(
+        roles.DATABASE, role_configuration.DatabaseConfiguration, enabled_by="has_own_database", has_container=False
+    ),
+    Service(roles.METRICS, role_configuration.MetricsConfiguration, enabled_by="metrics_port", user_id=7609),
+)
+SERVICES: Final[Mapping[str, Service]] = {service.name: service for service in _ROWS}
+"""All services by name, in the order in which ``keystead up`` starts them."""
+SINGLE_SERVICES: Final = tuple(service for service in _ROWS if service.name not in {roles.MODULE, roles.DEVICE})
+"""All but security modules and device services, of which a host has numbered instances such as ``module-1``."""

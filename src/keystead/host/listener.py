@@ -34,6 +34,11 @@ def check_exposure(host: str, *, tls: bool) -> None:
         )
 
 
+def format_url(host: str, port: int, certificate: Path | None) -> str:
+    """Return the URL of a service for clients, which uses HTTPS if it has a certificate."""
+    return f"{'http' if certificate is None else 'https'}://{f'[{host}]' if ':' in host else host}:{port}"
+
+
 def bind(
     host: str, port: int, next_step: str = "choose another address with --host and --port", patience: float = 0.0
 ) -> socket.socket:

@@ -7,6 +7,7 @@ import msgspec
 
 from keystead.host.configuring import Settings
 from keystead.host.data_directory import Place, places
+from keystead.host.listener import format_url
 from keystead.host.role_configuration import HardwareSecurityModule
 from keystead.host.weed import WeedBuild
 
@@ -98,22 +99,22 @@ class Plan(Settings, frozen=True, kw_only=True):
     @property
     def endpoint(self) -> str:
         """Return the URL for clients."""
-        return self._url(self.port)
+        return format_url(self.known_as, self.port, self.tls_cert)
+
+    @property
+    def object_store(self) -> str | None:
+        """The URL of the embedded object store; None if there is no storage service."""
+        return None if self.storage is None else f"http://127.0.0.1:{self.storage.object_store_ports[0]}"
 
     @property
     def storage_endpoint(self) -> str:
         """Return the URL of the storage service; empty if there is none."""
-        return "" if self.storage is None else self._url(self.storage.port)
+        return "" if self.storage is None else format_url(self.known_as, self.storage.port, self.tls_cert)
 
     @property
     def identity_endpoint(self) -> str:
         """Return the URL of the identity service; empty if there is none."""
-        return "" if self.identity is None else self._url(self.identity.port)
-
-    def _url(self, port: int) -> str:
-        scheme = "http" if self.tls_cert is None else "https"
-        host = f"[{self.known_as}]" if ":" in self.known_as else self.known_as
-        return f"{scheme}://{host}:{port}"
+        return "" if self.identity is None else format_url(self.known_as, self.identity.port, self.tls_cert)
 
     @property
     def places(self) -> tuple[Place, ...]:

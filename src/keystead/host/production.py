@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from keystead.errors import NotFoundError
 from keystead.host import configuring, own_database, role_configuration, roles
-from keystead.host.configuring import Settings
+from keystead.host.configuring import SERVICES, SINGLE_SERVICES, Settings
 
 CONFIGURATION: Final = Path("/etc/keystead")
 HOSTS: Final = CONFIGURATION / "hosts.toml"
@@ -67,30 +67,11 @@ class Layout(StrEnum):
 
 
 NUMBERS: Final[Mapping[str, int]] = {
-    "keystead-module": 7601,
-    "keystead-coordinator": 7602,
-    "keystead-authentication": 7603,
-    "keystead-cryptography": 7604,
-    "keystead-keystores": 7605,
-    "keystead-link": 7606,
-    "keystead-audit": 7608,
-    "keystead-metrics": 7609,
-    "keystead-device": 7610,
-    "keystead-to-module": 7611,
-    "keystead-to-coordinator": 7612,
-    "keystead-to-authentication": 7613,
-    "keystead-to-keystores": 7615,
-    "keystead-to-link": 7616,
+    **{service.user: service.user_id for service in SERVICES.values() if service.user_id},
+    **{service.group: service.socket_group_id for service in SERVICES.values() if service.socket_group_id},
     "keystead-to-repository": 7618,
     "keystead-to-domain": 7619,
     "keystead-to-audit": 7620,
-    "keystead-to-device": 7621,
-    "keystead-storage": 7622,
-    "keystead-identity": 7623,
-    "keystead-events": 7624,
-    "keystead-to-events": 7625,
-    "keystead-fetcher": 7626,
-    "keystead-to-fetcher": 7627,
 }
 """Users and groups in containers, which are numbers there. They never change, because volumes keep them."""
 
@@ -137,15 +118,10 @@ class Folder(msgspec.Struct, frozen=True):
     file_mode: int = 0o600
 
 
-_WITHOUT_SOCKET: Final = frozenset({roles.CRYPTOGRAPHY, roles.STORAGE, roles.IDENTITY, roles.AUDIT, roles.METRICS})
-"""Roles that no other role connects to."""
-
-
 def folder_of(role: str) -> Folder:
     """Return the directory of a role, which only this role may read."""
-    kind = next((kind for kind in ("module", roles.DEVICE) if role.startswith(f"{kind}-")), role)
-    group = f"keystead-{kind}" if role in _WITHOUT_SOCKET else f"keystead-to-{kind}"
-    return Folder(STATE / role, f"keystead-{kind}", group)
+    service = SERVICES[role.partition("-")[0]]
+    return Folder(STATE / role, service.user, service.group)
 
 
 DOMAIN_FOLDER: Final = Folder(DOMAIN, "keystead-coordinator", "keystead-to-domain", 0o2775, 0o644)
@@ -210,6 +186,12 @@ class Choices(Settings, frozen=True, kw_only=True):
     """None if there is no such service."""
     metrics_host: str = "127.0.0.1"
     """Address at which the metrics exporter listens."""
+    metrics_port: int = METRICS_PORT
+
+    @property
+    def has_own_database(self) -> bool:
+        """Whether the host runs a server of the built-in PostgreSQL cluster."""
+        return own_database.is_own(self.database)
 
     def repository(self, role: str) -> str:
         """Return the repository as a role opens it."""
@@ -268,7 +250,7 @@ def configurations(choices: Choices) -> dict[str, msgspec.Struct]:
     )
     found[roles.AUTHENTICATION] = configuring.authentication(choices, [region], register, paths, key_stores)
     found[roles.CRYPTOGRAPHY] = configuring.cryptography(choices, [region], paths)
-    agent = [roles.DATABASE] if own_database.is_own(choices.database) else []  # its configuration is written earlier
+    agent = [roles.DATABASE] if choices.has_own_database else []  # its configuration is written earlier
     if choices.name:
         offered = (*choices.modules, roles.COORDINATOR, roles.AUTHENTICATION, roles.KEY_STORES, roles.EVENTS, *agent)
         found[roles.LINK] = link(choices.domain, offered, hosts=paths.hosts, reached_at=choices.address)
@@ -287,14 +269,10 @@ def configurations(choices: Choices) -> dict[str, msgspec.Struct]:
     if choices.key_stores:
         authentication = address(roles.AUTHENTICATION)
         found[roles.KEY_STORES] = configuring.key_stores(choices, choices.key_stores, region, "", paths, authentication)
-    if choices.issuer_hosts:
-        found[roles.FETCHER] = configuring.fetcher(choices, paths)
-    if choices.audit_archives:
-        found[roles.AUDIT] = configuring.audit(choices, paths)
-    if choices.events:
-        found[roles.EVENTS] = configuring.events(region, paths)
-    processes = {name: monitoring_address(name) for name in (*found, *agent, roles.METRICS)}
-    found[roles.METRICS] = configuring.metrics(METRICS_PORT, processes, paths, choices.metrics_host)
+    enabled = [service for service in SINGLE_SERVICES if service.is_enabled(choices)]
+    found |= {service.name: service.configure(choices, region, paths) for service in enabled if service.configure}
+    processes = {name: monitoring_address(name) for name in (*choices.modules, *(service.name for service in enabled))}
+    found[roles.METRICS] = configuring.metrics(choices.metrics_port, processes, paths, choices.metrics_host)
     # After the metrics exporter, which may not connect to device services.
     return found | {roles.device_of(name): _device(name, device) for name, device in choices.devices.items()}
 

@@ -19,6 +19,7 @@ from keystead.host.system import HostDisk
 
 MODULES: Final = ("module-1", "module-2")
 """Modules of the first start."""
+MODULE: Final = "module"
 COORDINATOR: Final = "coordinator"
 AUTHENTICATION: Final = "authentication"
 CRYPTOGRAPHY: Final = "cryptography"

@@ -14,9 +14,10 @@ from msgspec.structs import replace
 from keystead.errors import OperatorError
 from keystead.host import configuring, role_configuration, roles
 from keystead.host.configuration import Configuration, dump, load
+from keystead.host.configuring import SINGLE_SERVICES, Service
 from keystead.host.data_directory import DOMAIN, LOGS, OBJECT_STORE, OBJECT_STORE_KEY, REPOSITORY, RUN, Place
 from keystead.host.kept_settings import keep_edits
-from keystead.host.plan import IdentityEndpoint, Plan, Role, Storage
+from keystead.host.plan import Plan, Role
 from keystead.host.system import HostDisk
 from keystead.host.terminal import try_print_message
 
@@ -69,7 +70,7 @@ class Served(msgspec.Struct, frozen=True):
 def module_roles(name: str, plan: Plan, place: Place) -> tuple[Role, ...]:
     """Write the configuration of a security module, and return its role, after that of its device service if any."""
     root_slot = roles.root_slot_of(place.directory / name)
-    module = _role(name, "module", configuring.module(name, root_slot, plan, _PATHS), place)
+    module = _role(name, roles.MODULE, configuring.module(name, root_slot, plan, _PATHS), place)
     return (device_role(name, place), module) if root_slot == "pkcs11" else (module,)
 
 
@@ -102,80 +103,65 @@ def coordinator_role(served: Served) -> Role:
     return _role(roles.COORDINATOR, roles.COORDINATOR, configuration, served.place)
 
 
-def authentication_role(plan: Plan, regions: Sequence[Served]) -> Role:
-    """Write the configuration of the authentication service, and return its role."""
-    found = [one.region_of_keys() for one in regions]
-    with_key_stores = () if plan.key_stores is None else regions
-    key_stores = [f"{one.place.directory / roles.operator_key_file(roles.KEY_STORES)}.pub" for one in with_key_stores]
-    configuration = configuring.authentication(plan, found, regions[0].repository or "", _PATHS, key_stores)
-    return _role(roles.AUTHENTICATION, roles.AUTHENTICATION, configuration, regions[0].place)
+def prepare_services(plan: Plan, regions: Sequence[Served]) -> list[Role]:
+    """Write the configuration of each enabled service except modules and coordinators, and return the processes."""
+    return [
+        _role(service.name, service.name, _configure(service, served, plan, regions), served.place)
+        for service, served in _list_enabled(plan, regions)
+        if service.name != roles.COORDINATOR
+    ]
 
 
-def cryptography_role(plan: Plan, regions: Sequence[Served]) -> Role:
-    """Write the configuration of the front end, and return its role."""
-    configuration = configuring.cryptography(plan, _regions_of_keys(plan, regions), _PATHS, plan.listener)
-    return _role(roles.CRYPTOGRAPHY, roles.CRYPTOGRAPHY, configuration, regions[0].place, (plan.listener,))
+def _list_enabled(plan: Plan, regions: Sequence[Served]) -> list[tuple[Service, Served]]:
+    """Return each enabled service with the region in whose directory it runs, in start order."""
+    enabled = [service for service in SINGLE_SERVICES if service.is_enabled(plan)]
+    regional = [(service, served) for served in regions for service in enabled if service.is_per_region]
+    return [*regional, *((service, regions[0]) for service in enabled if not service.is_per_region)]
 
 
-def key_stores_role(plan: Plan, backing: Path, served: Served) -> Role:
-    """Write the configuration of a region's key store service, and return its role."""
-    authentication = f"unix:{relpath(RUN / roles.AUTHENTICATION, served.place.directory)}.sock"
-    region, register = served.own_region(), served.repository or ""
-    configuration = configuring.key_stores(plan, backing, region, register, _PATHS, authentication)
-    return _role(roles.KEY_STORES, roles.KEY_STORES, configuration, served.place)
+def _configure(service: Service, served: Served, plan: Plan, regions: Sequence[Served]) -> msgspec.Struct:
+    """Return the configuration of a service that runs in the directory of the region ``served``."""
+    region, database = served.own_region(), served.repository or ""
+    all_regions = [
+        other.region_of_keys(key_stores=plan.key_stores is not None, events=plan.events) for other in regions
+    ]
+    configuration: msgspec.Struct
+    match service.name:
+        case _ if service.configure is not None:
+            configuration = service.configure(plan, region, _PATHS)
+        case roles.AUTHENTICATION:
+            key = f"{roles.operator_key_file(roles.KEY_STORES)}.pub"
+            keys = [str(other.place.directory / key) for other in regions if plan.key_stores is not None]
+            configuration = configuring.authentication(plan, all_regions, database, _PATHS, keys)
+        case roles.CRYPTOGRAPHY:
+            configuration = configuring.cryptography(plan, all_regions, _PATHS, plan.listener)
+        case roles.KEY_STORES if plan.key_stores is not None:
+            authentication = f"unix:{relpath(RUN / roles.AUTHENTICATION, served.place.directory)}.sock"
+            configuration = configuring.key_stores(plan, plan.key_stores, region, database, _PATHS, authentication)
+        case roles.STORAGE if plan.storage is not None and plan.object_store is not None:
+            storage = configuring.storage(
+                replace(plan, port=plan.storage.port),
+                all_regions,
+                _PATHS,
+                object_store=plan.object_store,
+                known_as=plan.known_as,
+                listener=plan.storage.listener,
+            )
+            configuration = replace(storage, object_store_folder=str(OBJECT_STORE))
+        case roles.IDENTITY if plan.identity is not None:
+            settings = replace(plan, port=plan.identity.port)
+            configuration = configuring.identity(settings, region, _PATHS, plan.identity.listener)
+        case roles.METRICS if plan.metrics_port is not None:
+            configuration = configuring.metrics(plan.metrics_port, _list_monitoring_addresses(plan, regions), _PATHS)
+        case _:
+            raise NotImplementedError(f"keystead up cannot configure the service {service.name}")
+    return configuration
 
 
-def audit_role(plan: Plan, served: Served) -> Role:
-    """Write the configuration of the archiver of a region's audit trails, and return its role."""
-    role = _role(roles.AUDIT, roles.AUDIT, configuring.audit(plan, _PATHS), served.place)
-    return replace(role, socket=None)  # nobody connects to it
-
-
-def events_role(served: Served) -> Role:
-    """Write the configuration of a region's event reader, and return its role."""
-    return _role(roles.EVENTS, roles.EVENTS, configuring.events(served.own_region(), _PATHS), served.place)
-
-
-def storage_role(plan: Plan, storage: Storage, regions: Sequence[Served]) -> Role:
-    """Write the configuration of the storage service, and return its role."""
-    configuration = configuring.storage(
-        replace(plan, port=storage.port),
-        _regions_of_keys(plan, regions),
-        _PATHS,
-        object_store=f"http://127.0.0.1:{storage.object_store_ports[0]}",
-        known_as=plan.known_as,
-        listener=storage.listener,
-    )
-    configuration = replace(configuration, object_store_folder=str(OBJECT_STORE))
-    return _role(roles.STORAGE, roles.STORAGE, configuration, regions[0].place, (storage.listener,))
-
-
-def identity_role(plan: Plan, identity: IdentityEndpoint, served: Served) -> Role:
-    """Write the configuration of the identity service, and return its role; ``served`` is the first region."""
-    settings = replace(plan, port=identity.port)
-    configuration = configuring.identity(settings, served.region_of_keys(), _PATHS, identity.listener)
-    return _role(roles.IDENTITY, roles.IDENTITY, configuration, served.place, (identity.listener,))
-
-
-def fetcher_role(plan: Plan, served: Served) -> Role:
-    """Write the configuration of the fetcher, and return its role; ``served`` is the first region."""
-    return _role(roles.FETCHER, roles.FETCHER, configuring.fetcher(plan, _PATHS), served.place)
-
-
-def metrics_role(plan: Plan, port: int, regions: Sequence[Served]) -> Role:
-    """Write the configuration of the metrics exporter, and return its role."""
-    first = regions[0].place
-    watched = [(first, name) for name in (roles.AUTHENTICATION, roles.CRYPTOGRAPHY, roles.METRICS)]
-    watched += [(first, roles.STORAGE)] if plan.storage is not None else []
-    watched += [(first, roles.IDENTITY)] if plan.identity is not None else []
-    watched += [(first, roles.FETCHER)] if plan.issuer_hosts else []
-    wanted = {roles.KEY_STORES: plan.key_stores, roles.AUDIT: plan.audit_archives, roles.EVENTS: plan.events}
-    optional = [name for name, is_wanted in wanted.items() if is_wanted]
-    for one in regions:
-        watched += [(one.place, name) for name in (*one.modules, roles.COORDINATOR, *optional)]
-    processes = {role_name(name, place): roles.address_at(place, f"{name}.monitoring") for place, name in watched}
-    role = _role(roles.METRICS, roles.METRICS, configuring.metrics(port, processes, _PATHS), first)
-    return replace(role, socket=RUN / f"{roles.METRICS}.monitoring.sock")
+def _list_monitoring_addresses(plan: Plan, regions: Sequence[Served]) -> dict[str, str]:
+    processes = [(name, served.place) for served in regions for name in served.modules]
+    processes += [(service.name, served.place) for service, served in _list_enabled(plan, regions)]
+    return {role_name(name, place): roles.address_at(place, f"{name}.monitoring") for name, place in processes}
 
 
 def role_name(name: str, place: Place) -> str:
@@ -183,22 +169,20 @@ def role_name(name: str, place: Place) -> str:
     return name if place.is_first else f"{place.region}/{name}"
 
 
-def _regions_of_keys(plan: Plan, regions: Sequence[Served]) -> list[role_configuration.RegionOfKeys]:
-    return [one.region_of_keys(key_stores=plan.key_stores is not None, events=plan.events) for one in regions]
-
-
-def _role(name: str, kind: str, configuration: msgspec.Struct, place: Place, inherited: tuple[int, ...] = ()) -> Role:
+def _role(name: str, kind: str, configuration: msgspec.Struct, place: Place) -> Role:
     path = RUN / f"{name}.toml"
     configuration = _apply_edits(configuration, place.directory / path)
     # Replaced atomically: the running process reads it again and again.
     HostDisk(place.directory / RUN).write(path.name, dump(configuration).encode())
+    listener = getattr(configuration, "listener", None)
+    sockets = {roles.METRICS: RUN / f"{name}.monitoring.sock"}  # it has no other Unix socket
     return Role(
         name=role_name(name, place),
         arguments=("serve", kind, "--config", str(path)),
         log=(place.directory / LOGS / f"{name}.log").absolute(),
-        inherited=inherited,
+        inherited=() if listener is None else (listener,),
         directory=place.directory,
-        socket=None if inherited else RUN / f"{name}.sock",
+        socket=RUN / f"{name}.sock" if hasattr(configuration, "listen") else sockets.get(name),
     )
 
 

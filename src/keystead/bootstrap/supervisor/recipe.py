@@ -5,7 +5,7 @@ import os
 import shlex
 import shutil
 import sys
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeAlias, TypeVar
@@ -18,8 +18,9 @@ from keystead.bootstrap.supervisor.watchdog import READY, REFUSED
 from keystead.core.ports import Network, Randomness
 from keystead.errors import OperatorError, PeerUnavailable, Refusal
 from keystead.host import endpoint, roles, supervised
+from keystead.host.configuring import SERVICES
 from keystead.host.data_directory import LOGS, RUN, DataDirectory, Place
-from keystead.host.plan import Plan, Role
+from keystead.host.plan import Plan
 from keystead.host.system import HostClock
 from keystead.host.terminal import EXIT_STATUSES, Exit, try_print_message, try_show, unusable_file
 from keystead.primitives.process import harden_process
@@ -81,7 +82,7 @@ def _prepare(plan: Plan, place: Place) -> None:
         directory.begin()
     for folder in (RUN, LOGS):
         (place.directory / folder).mkdir(exist_ok=True)
-    trusted = {roles.KEY_STORES: plan.key_stores is not None, roles.AUDIT: bool(plan.audit_archives)}
+    trusted = {name: service.is_enabled(plan) for name, service in SERVICES.items() if service.publishes_key}
     if place.is_first:  # a domain that was founded before does not list it: an operator adds its key
         trusted[roles.IDENTITY] = plan.identity is not None
     for name, is_needed in trusted.items():  # modules read its public key when they start
@@ -170,12 +171,7 @@ async def _follow(
                 supervisor.add(role)
     # Only their configuration files matter here: these roles run, and read them again.
     supervised.coordinator_role(wanted)
-    supervised.authentication_role(plan, regions)
-    supervised.cryptography_role(plan, regions)
-    if plan.storage is not None:
-        supervised.storage_role(plan, plan.storage, regions)
-    if plan.metrics_port is not None:
-        supervised.metrics_role(plan, plan.metrics_port, regions)
+    supervised.prepare_services(plan, regions)
     if gone := set(running.modules) - set(wanted.modules):
         await asyncio.sleep(DISCONNECTING)
         for name in sorted(gone):
@@ -266,35 +262,9 @@ def _add_services(plan: Plan, supervisor: Supervisor, regions: Sequence[supervis
         supervisor.add(object_store.prepare(plan.storage.weed, ports, HostClock().now(), SystemRandomness()))
         if warning := object_store.check_durability():
             try_print_message(warning)
-    for region in regions:
-        _add_services_of(region, plan, supervisor)
     supervised.write_partners(regions)
-    supervisor.add(supervised.authentication_role(plan, regions))
-    supervisor.add(supervised.cryptography_role(plan, regions))
-    for role in _optional_roles(plan, regions):
-        supervisor.add(role)
-
-
-def _optional_roles(plan: Plan, regions: Sequence[supervised.Served]) -> Iterator[Role]:
-    """Yield the roles that not every service has, and that no region has for itself."""
-    if plan.storage is not None:
-        yield supervised.storage_role(plan, plan.storage, regions)
-    if plan.identity is not None:
-        yield supervised.identity_role(plan, plan.identity, regions[0])
-    if plan.issuer_hosts:
-        yield supervised.fetcher_role(plan, regions[0])
-    if plan.metrics_port is not None:
-        yield supervised.metrics_role(plan, plan.metrics_port, regions)
-
-
-def _add_services_of(region: supervised.Served, plan: Plan, supervisor: Supervisor) -> None:
-    """Start what each region has of its own."""
-    if plan.key_stores is not None:
-        supervisor.add(supervised.key_stores_role(plan, plan.key_stores, region))
-    if plan.audit_archives:
-        supervisor.add(supervised.audit_role(plan, region))
-    if plan.events:
-        supervisor.add(supervised.events_role(region))
+    for process in supervised.prepare_services(plan, regions):
+        supervisor.add(process)
 
 
 async def _region(plan: Plan, place: Place, supervisor: Supervisor) -> supervised.Served:

@@ -1,0 +1,63 @@
+"""The table of services agrees with the few lists that cannot be derived from it."""
+
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from keystead.bootstrap import RoleName
+from keystead.host import production, supervised
+from keystead.host.configuring import SERVICES, SINGLE_SERVICES
+from keystead.host.data_directory import DataDirectory, Place
+from keystead.host.plan import IdentityEndpoint, Plan
+
+SYSTEMD = Path(__file__).parents[3] / "deploy" / "systemd"
+
+
+def test_every_service_has_an_entry_point() -> None:
+    assert set(SERVICES) == set(RoleName)
+
+
+def test_every_service_has_a_unit_and_a_user() -> None:
+    target, users = ((SYSTEMD / name).read_text().split() for name in ("keystead.target", "keystead.sysusers.conf"))
+    for service in SINGLE_SERVICES:
+        assert (SYSTEMD / f"{service.user}.service").exists()
+        assert f"{service.user}.service" in [word.removeprefix("Wants=") for word in target]
+        assert {service.user, service.group} <= set(users)
+
+
+def test_every_enabling_setting_exists_in_production() -> None:
+    """A misspelled name would disable the service without an error."""
+    assert all(hasattr(production.Choices, service.enabled_by) for service in SINGLE_SERVICES if service.enabled_by)
+
+
+def test_no_two_users_or_groups_share_an_id() -> None:
+    assert len(set(production.NUMBERS.values())) == len(production.NUMBERS)
+
+
+def test_a_repeated_first_start_removes_the_state_of_every_service(tmp_path: Path) -> None:
+    directory = DataDirectory(tmp_path)
+    directory.begin()
+    for service in SINGLE_SERVICES:
+        if service.has_state:
+            (tmp_path / service.name).mkdir()
+    directory.begin()
+    assert not any(path.is_dir() for path in tmp_path.iterdir())
+
+
+def test_up_starts_the_enabled_services_in_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    plan = Plan(data="", known_as="localhost", listener=3, regions=(), account_id="", audit_archives=("/archive",))
+    plan = replace(plan, events=True, identity=IdentityEndpoint(7690, 4), metrics_port=9464)
+    places = Place("us-east-1", Path()), Place("eu-west-1", Path("regions/eu-west-1"))
+    processes = supervised.prepare_services(plan, [supervised.Served(place, "ab" * 32, ()) for place in places])
+    assert [(process.name, process.socket, process.inherited) for process in processes] == [
+        ("audit", None, ()),
+        ("events", Path("run/events.sock"), ()),
+        ("eu-west-1/audit", None, ()),
+        ("eu-west-1/events", Path("run/events.sock"), ()),
+        ("authentication", Path("run/authentication.sock"), ()),
+        ("cryptography", None, (3,)),
+        ("identity", None, (4,)),
+        ("metrics", Path("run/metrics.monitoring.sock"), ()),
+    ]
