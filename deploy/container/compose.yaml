@@ -1,11 +1,11 @@
-# The whole service on one host, each role in a container of its own, with its keys in PostgreSQL. In a checkout:
+# All of Keystead on one host: one container for each service, and the keys in PostgreSQL. In a checkout:
 #     docker compose --file deploy/container/compose.yaml up --detach
-# docs/how-to/containers.md says how to use it. Users and groups are those of src/keystead/host/production.py.
+# docs/how-to/containers.md says how to use it. User and group IDs come from src/keystead/host/config/service_table.py.
 name: keystead
 
 x-program: &program
   image: keystead
-  pull_policy: never # init builds it, once for all
+  pull_policy: never # init builds the image for all services
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -21,12 +21,12 @@ x-role: &role
       condition: service_completed_successfully
 
 x-health: &health
-  interval: 10s # start_interval would spare some, but needs Docker 25
+  interval: 10s # start_interval would save some checks, but needs Docker 25
   timeout: 10s
   start_period: 60s
 
 services:
-  # Founds the domain on the first start; later it finds everything complete. Operators' commands run in it too:
+  # Creates the domain on the first start, and changes nothing on later ones. Operator commands also run in it:
   #     docker compose run --rm init domain status
   init:
     <<: *program
@@ -129,7 +129,7 @@ services:
       - authentication:/var/lib/keystead/authentication
       - domain:/var/lib/keystead/domain:ro
 
-  # The only role with a network, but for the identity service, the fetcher and the metrics exporter.
+  # The only service with network access, except for the identity service, the fetcher and the metrics exporter.
   cryptography:
     <<: *role
     networks:
@@ -169,7 +169,7 @@ services:
       - identity:/var/lib/keystead/identity
       - domain:/var/lib/keystead/domain:ro
 
-  # Only with docker compose --profile fetcher. Gets the keys of identity providers at KEYSTEAD_ISSUER_HOST.
+  # Only with docker compose --profile fetcher. Fetches the keys of identity providers from KEYSTEAD_ISSUER_HOST.
   fetcher:
     <<: *role
     profiles: [fetcher]
@@ -183,7 +183,7 @@ services:
       - configuration:/etc/keystead:ro
       - sockets:/run/keystead
 
-  # Only with docker compose --profile events. Tells accounts who used their keys.
+  # Only with docker compose --profile events. Lets accounts look up who used their keys.
   events:
     <<: *role
     profiles: [events]
@@ -200,7 +200,7 @@ services:
       - events:/var/lib/keystead/events
       - domain:/var/lib/keystead/domain:ro
 
-  # Only with docker compose --profile metrics. Prometheus reads the metrics of all roles here.
+  # Only with docker compose --profile metrics. Prometheus reads the metrics of all services here.
   metrics:
     <<: *role
     profiles: [metrics]
@@ -216,17 +216,17 @@ services:
       - configuration:/etc/keystead:ro
       - sockets:/run/keystead
 
-  # It has no network and no passwords: whoever is to connect has a volume with its socket.
+  # The database has no network and no passwords: only containers that mount its socket can connect.
   database:
     image: postgres:17
     network_mode: none
     restart: unless-stopped
     command: [postgres, -c, listen_addresses=, -c, hba_file=/etc/postgresql/pg_hba.conf]
     environment:
-      POSTGRES_HOST_AUTH_METHOD: trust # of a file that hba_file replaces
+      POSTGRES_HOST_AUTH_METHOD: trust # applies only to a file that hba_file replaces
     healthcheck:
       <<: *health
-      # While the image creates the database, a temporary server runs, whose process is not the first one.
+      # While the image creates the database, a temporary server runs, which is not process 1.
       test: head -n 1 "$$PGDATA/postmaster.pid" | grep -qx 1 && psql --username=keystead --command='SELECT 1'
     volumes:
       - database:/var/lib/postgresql/data

@@ -1,4 +1,4 @@
-# Alerts for Prometheus: add this file to rule_files. Each alert has the next step for whoever gets it.
+# Alerts for Prometheus: add this file to rule_files. Each alert states the next step for its recipient.
 #
 # severity is "critical" if customers notice it already, or if somebody tampers with the service. Otherwise it is "warning".
 groups:
@@ -13,7 +13,7 @@ groups:
           next_step: Run "keystead status" where the modules run, and read their logs. Do not delete a module's files.
 
       - alert: KeysteadErrors
-        # Of 99.9 % good answers in 30 days, this uses up a fiftieth within an hour. The short window ends the alert soon.
+        # This uses 2 % of a 30-day error budget (99.9 % success) within an hour. The short window ends the alert soon.
         expr: |
           sum(rate(keystead_requests_total{outcome="server_error"}[1h])) / sum(rate(keystead_requests_total[1h])) > 0.0144
           and
@@ -46,7 +46,7 @@ groups:
           next_step: Look for journal_not_copied in the coordinator's log (docs/how-to/recover-lost-changes.md).
 
       - alert: KeysteadNoPrimary
-        # A failover takes less.
+        # Longer than a failover takes.
         expr: keystead_database_standby_in_use == 1
         for: 30s
         labels: {severity: critical}

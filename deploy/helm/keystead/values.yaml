@@ -7,16 +7,16 @@ database:
   # The certificate of the authority that has signed the database's, unless that is a public one: --set-file takes a file.
   authority: ""
 
-# All workloads below can have annotations for their pods, and env: environment variables for their role.
+# All workloads below can have annotations for their pods, and env: environment variables for their service.
 
 modules:
-  # As many as keystead init made with --modules.
+  # The number that keystead init was given with --modules.
   count: 2
-  # Updates restart one module after another, beginning with the last one. Those with lower numbers than this wait.
+  # Updates restart one module after another, beginning with the last one. Modules with a lower number than this are not updated.
   partition: 0
   # Volumes have root secrets and the audit trail. See docs/how-to/kubernetes.md before you take snapshots.
   storage: {size: 20Gi, storageClassName: ""}
-  # Whether two modules may never be on one node (required), or only if there is no other (preferred).
+  # Whether two modules may never share a node (required), or only if no other node is available (preferred).
   antiAffinity: preferred
   resources: {requests: {cpu: 500m, memory: 256Mi}, limits: {memory: 512Mi}}
   annotations: {}
@@ -29,7 +29,7 @@ coordinator:
   env: []
 
 authentication:
-  # The second one answers while the first one does not. An installation that began with version 0.2 has one.
+  # The second one takes over while the first one is down. An installation that began with version 0.2 has one.
   replicas: 2
   storage: {size: 1Gi, storageClassName: ""}
   resources: {requests: {cpu: 250m, memory: 128Mi}, limits: {memory: 512Mi}}
@@ -44,7 +44,7 @@ cryptography:
   env: []
   service: {type: ClusterIP, port: 7600, annotations: {}}
 
-# The endpoint of AWS STS and AWS IAM, if keystead init got --identity.
+# The endpoint of AWS STS and AWS IAM, if keystead init was run with --identity.
 identity:
   enabled: false
   replicas: 2
@@ -56,32 +56,32 @@ identity:
 link:
   resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 256Mi}}
 
-# Copies the audit trails to what keystead init got with --audit-archive, and then removes old parts from the volumes.
+# Copies the audit trails to the --audit-archive of keystead init, and then removes old audit files from the volumes.
 archiver:
   enabled: false
   # Secrets or configuration maps with environment variables, such as AWS_ACCESS_KEY_ID of a bucket.
   envFrom: []
   resources: {requests: {cpu: 50m, memory: 128Mi}, limits: {memory: 512Mi}}
 
-# Gets the keys of identity providers at the hosts that keystead init got with --issuer-host.
+# Fetches the keys of identity providers from each --issuer-host of keystead init.
 fetcher:
   enabled: false
   resources: {requests: {cpu: 10m, memory: 64Mi}, limits: {memory: 128Mi}}
 
-# Tells accounts who used their keys, if keystead init got --events.
+# Lets accounts look up who used their keys, if keystead init was run with --events.
 events:
   enabled: false
   resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 256Mi}}
 
-# Backs up everything but the modules' files on a schedule, after which it keeps the newest ones. For the case that all
-# modules are lost, the domain needs a recovery member.
+# Backs up everything but the modules' files on a schedule, and keeps the newest backups. To survive the loss of all
+# modules, the domain needs a recovery member.
 backup:
   enabled: false
   schedule: "17 2 * * *"
   keep: 14
-  # A job that takes longer is ended, because no other one starts while it runs.
+  # A job that takes longer is terminated, because no other job starts while it runs.
   deadlineSeconds: 21600
-  # The claim of a volume for them. Without a name, the chart makes one with this storage, which outlives it.
+  # The volume claim for backups. Without a name, the chart creates one with this storage, which outlives the release.
   claim: ""
   storage: {size: 10Gi, storageClassName: ""}
   # A container that runs after each backup, for instance to copy /backups to a bucket: its image, command and envFrom.

@@ -1,6 +1,7 @@
-"""Completes a host whose files were put into their places by hand, as the documentation of version 0.1.0 said.
+"""Completes a host that was installed by hand, following the documentation of version 0.1.0.
 
-Its roles run, but commands lack what ``keystead init`` makes for them. All of it follows from the configuration.
+Its services run, but operator commands need files that only ``keystead init`` creates. All of these can be derived from
+the host's configuration.
 """
 
 from pathlib import Path
@@ -16,7 +17,10 @@ from keystead.services.authentication.credentials import SealedCredentials
 
 
 def adopt(root: Path) -> Installation | None:
-    """Return what was decided for a host, with what commands need beside it; None if there is no host."""
+    """Return the host's installation record, creating it and the data directory links if missing.
+
+    Returns None if no host is installed under ``root``.
+    """
     state = placing.inside(root, production.STATE)
     found = DataDirectory(state).installation()
     if found is not None and (state / RUN).exists():
@@ -44,18 +48,16 @@ def _installation(front_end: role_configuration.CryptographyConfiguration, state
 
 
 def _account(state: Path) -> str:
-    """Return the first account, which is that of the root user; raises OperatorError."""
+    """Return the account ID of the root user; raises OperatorError."""
     try:
         register = SealedCredentials(HostDisk(state / roles.AUTHENTICATION), SystemRandomness()).register
         return register[0].arn.split(":")[4]
     except (FormatError, SealError, IndexError) as error:
-        raise OperatorError(
-            f"cannot read the register of principals: {error}", "restore its folder from a backup"
-        ) from None
+        raise OperatorError(f"cannot read the identity store: {error}", "restore its directory from a backup") from None
 
 
 def _endpoint(front_end: role_configuration.CryptographyConfiguration, root: Path) -> endpoint.Endpoint:
-    """Return where the front end serves clients."""
+    """Return the endpoint at which the front end serves clients."""
     certificate = front_end.tls_cert
     names = () if certificate is None else up.names_in(placing.inside(root, Path(certificate)))
     scheme = "http" if certificate is None else "https"

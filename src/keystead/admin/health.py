@@ -1,4 +1,4 @@
-"""``keystead health``: tells service managers whether a role runs, and whether it can do its job."""
+"""``keystead health``: liveness and readiness probes for service managers."""
 
 import asyncio
 from pathlib import Path
@@ -13,13 +13,13 @@ from keystead.transport.unix import UnixNetwork, all_numbered, is_listening
 
 
 class _Monitored(msgspec.Struct, frozen=True):
-    """What the configurations of all roles have in common."""
+    """The one field that the configuration files of all services share."""
 
     monitoring: str | None = None
 
 
 class Health(msgspec.Struct, frozen=True):
-    """The JSON output."""
+    """The JSON output of ``keystead health``."""
 
     live: bool
     ready: bool
@@ -27,11 +27,11 @@ class Health(msgspec.Struct, frozen=True):
 
 
 def show_health(config: Path, *, live: bool, newest_domain: bool, as_json: bool) -> int:
-    """Print the health of the role with this configuration.
+    """Print the health of the service that uses this configuration file, and return the exit status.
 
-    Return DONE if it can do its job, WAITING if it cannot at present, UNREACHABLE if it does not answer. With ``live``,
-    return DONE for any answer. With ``newest_domain``, the modules that a link offers must have the newest version of
-    the domain. Raises OperatorError if the configuration names no monitoring socket.
+    The status is DONE if the service is ready, WAITING if it runs but is not ready, and UNREACHABLE if it does not
+    respond. With ``live``, any response gives DONE. With ``newest_domain``, the modules that a link offers must also
+    have the newest version of the domain. Raises OperatorError if the configuration has no monitoring socket.
     """
     health = health_of(config)
     if health.ready and newest_domain:
@@ -55,22 +55,23 @@ def _describe_silence(config: Path) -> str:
 
 
 def read_monitoring_address(config: Path) -> str | None:
-    """Return where the role with this configuration reports, if anywhere; raises OperatorError."""
+    """Return the monitoring address in a service's configuration, if any; raises OperatorError."""
     return load(config, _Monitored).monitoring
 
 
 def health_of(config: Path) -> Health:
-    """Return the health of the role with this configuration; raises OperatorError if it has no monitoring socket."""
+    """Query the service that uses this configuration; raises OperatorError if it has no monitoring socket."""
     address = read_monitoring_address(config)
     if address is None:
         raise UsageError(
-            f"{config} names no monitoring socket", 'add a line such as monitoring = "unix:PATH", and restart the role'
+            f"{config} names no monitoring socket",
+            'add a line such as monitoring = "unix:PATH", and restart the service',
         )
     return asyncio.run(_health(address))
 
 
 async def _health(address: str) -> Health:
-    """Return the health of a role. One of several processes is enough, since clients reach those that are ready."""
+    """Return the combined health of a service. One ready process is enough, because clients reach it."""
     addresses = all_numbered(address)
     found = await asyncio.gather(*map(_health_of_process, addresses))
     if len(found) == 1:

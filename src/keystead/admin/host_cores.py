@@ -1,4 +1,4 @@
-"""``keystead host cores``: says how many cores a production host has front ends and authentication services for."""
+"""``keystead host cores``: sets the number of cores for a production host's front ends and authentication services."""
 
 import re
 from pathlib import Path
@@ -22,22 +22,22 @@ _FIRST_TABLE: Final = re.compile(r"^[ \t]*\[", re.MULTILINE)
 
 
 class CoresReport(msgspec.Struct, frozen=True):
-    """The JSON output."""
+    """The JSON output of ``keystead host cores``."""
 
     cores: int
-    """0 stands for all that the host allows."""
+    """The configured number; 0 means all cores that the host allows."""
     front_ends: int
     authentication_services: int
     changed: list[str]
-    """Configuration files."""
+    """Paths of the configuration files that were changed."""
 
 
 def use_cores(root: Path, number: int, *, as_json: bool) -> int:
-    """Write the number to the configuration of both roles, whose other lines stay as they are."""
+    """Set ``cores`` in the configuration of both services, and leave all other lines unchanged."""
     directory = inside(root, production.CONFIGURATION)
     files = {directory / f"{role}.toml": kind for role, kind in _KINDS.items() if (directory / f"{role}.toml").exists()}
     if not files:
-        raise NotFoundError(f"there is no configuration in {directory}", "make a host with keystead init")
+        raise NotFoundError(f"there is no configuration in {directory}", "set up a host with keystead init")
     for file, kind in files.items():
         load(file, kind)  # so that none is changed if one is damaged
     changed = [str(file) for file in files if _changes(file, number)]
@@ -49,13 +49,13 @@ def use_cores(root: Path, number: int, *, as_json: bool) -> int:
         show(f"front ends: {report.front_ends}, authentication services: {report.authentication_services}")
     if changed:
         print_message(
-            "next: restart both roles, such as with systemctl restart keystead-authentication keystead-cryptography"
+            "next: restart both services, such as with systemctl restart keystead-authentication keystead-cryptography"
         )
     return Exit.DONE
 
 
 def _changes(file: Path, number: int) -> bool:
-    """Write the number to a file, and return whether that changed it."""
+    """Set ``cores`` in one file, and return whether the file changed."""
     before = decode_text(file.read_bytes())
     after = with_cores(before, number)
     if after != before:
@@ -64,7 +64,7 @@ def _changes(file: Path, number: int) -> bool:
 
 
 def with_cores(text: str, number: int) -> str:
-    """Return a configuration with another number of cores. In TOML, its own fields come before the first table."""
+    """Return the TOML text with ``cores`` set. Top-level fields must precede the first table."""
     table = _FIRST_TABLE.search(text)
     fields = text if table is None else text[: table.start()]
     line = f"cores = {number}"

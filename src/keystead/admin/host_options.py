@@ -1,4 +1,4 @@
-"""What ``keystead init`` and ``keystead join`` are told about a host, and what they tell about it."""
+"""The options of ``keystead init`` and ``keystead join``, and the result that both commands report."""
 
 from pathlib import Path
 
@@ -11,7 +11,7 @@ from keystead.host.data_directory import Installation
 
 
 class HostOptions(Settings, frozen=True, kw_only=True):
-    """What ``keystead init`` and ``keystead join`` know about a host."""
+    """The command-line options that ``keystead init`` and ``keystead join`` share."""
 
     layout: production.Layout
     root: Path
@@ -21,43 +21,43 @@ class HostOptions(Settings, frozen=True, kw_only=True):
     database: str | None
     database_password: Path | None
     tls_names: tuple[str, ...] = ()
-    """Names for a new self-signed certificate."""
+    """Host names for a new self-signed certificate."""
     devices: tuple[Path, ...] = ()
-    """Files that name the hardware security module of each module; empty if they have none."""
+    """For each security module, the file that describes its hardware security module; empty without HSMs."""
     object_store: production_storage.ObjectStoreAccess | None = None
     """None if the host has no storage service."""
     identity: bool = False
     """Whether the host has an identity service."""
     identity_tls_cert: Path | None = None
-    """Its certificate chain, PEM; None if ``tls_names`` are for a new one, or if it speaks plain HTTP."""
+    """The identity service's certificate chain, PEM; None for a self-signed one (``tls_names``) or plain HTTP."""
     identity_tls_key: Path | None = None
     quorum: int | None = None
-    """How many of the operators of a new domain have to sign a change of it."""
+    """Number of operators who must sign a change of a new domain."""
     start: bool = False
-    """Whether the host starts once its files are there."""
+    """Whether to start the services once their files are installed."""
 
     @property
     def has_own_database(self) -> bool:
-        """Whether the hosts run the database themselves."""
+        """Whether the hosts use the built-in PostgreSQL cluster."""
         return own_database.is_own(self.database)
 
     @property
     def has_credentials(self) -> bool:
-        """Whether roles have a file that lets them into the database."""
+        """Whether the services have a password file or client certificate for the database."""
         return self.database_password is not None or self.has_own_database
 
     @property
     def state(self) -> Path:
-        """The directory that operators' commands use as data directory."""
+        """The directory that operator commands use as their data directory."""
         return placing.inside(self.root, production.STATE)
 
 
 class MadeHost(msgspec.Struct, frozen=True):
-    """A host whose files are in their places."""
+    """A host whose files have been installed."""
 
     installation: Installation
     endpoint: str
     configuration: Path
     state: Path
     next: list[str]
-    """Commands that start the service."""
+    """Commands that the operator runs next to start Keystead."""

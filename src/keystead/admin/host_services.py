@@ -55,7 +55,7 @@ class ServiceReport(msgspec.Struct, frozen=True):
 
     service: str
     changed: list[str]
-    """Roles whose configuration was written."""
+    """Services whose configuration was written."""
 
 
 class _Host(msgspec.Struct, frozen=True):
@@ -64,14 +64,14 @@ class _Host(msgspec.Struct, frozen=True):
     root: Path
     state: Path
     name: str
-    """Empty if it is not joined with others."""
+    """Empty if the host is not joined with other hosts."""
     configurations: Mapping[str, msgspec.Struct]
     domain: DomainState
     reached_at: endpoint.Endpoint
 
     @property
     def front_end(self) -> role_configuration.CryptographyConfiguration:
-        """The configuration that says how the host serves clients."""
+        """The front end's configuration, which determines how the host serves clients."""
         return cast("role_configuration.CryptographyConfiguration", self.configurations[roles.CRYPTOGRAPHY])
 
 
@@ -109,9 +109,10 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
 
 
 def _list_manual_restarts(host: _Host, dependents: list[str]) -> list[str]:
-    """Return the modules among these roles if any has its root secret only in memory.
+    """Return the security modules among ``dependents`` if any of them holds its root secret only in memory.
 
-    A module is ready before the others have given it their secrets again, so a quick second restart could lose one.
+    A module reports ready before the others have given it their secrets again, so a quick second restart could lose a
+    secret.
     """
     modules = [role for role in dependents if roles.is_module(role)]
     return modules if any(getattr(host.configurations[name], "root_slot", "") == "memory" for name in modules) else []
@@ -120,7 +121,7 @@ def _list_manual_restarts(host: _Host, dependents: list[str]) -> list[str]:
 def _read_host(root: Path) -> _Host:
     state, folder = inside(root, production.STATE), inside(root, production.CONFIGURATION)
     if DataDirectory(state).installation() is None or not (folder / f"{roles.CRYPTOGRAPHY}.toml").exists():
-        raise NotFoundError(f"there is no production host in {root}", "make one with keystead init")
+        raise NotFoundError(f"there is no production host in {root}", "set one up with keystead init")
     if root == Path("/") and not units.are_installed():
         raise ForbiddenError("this host has no systemd units", "see docs/how-to/containers.md for containers")
     types = {service.name: service.schema for service in SINGLE_SERVICES if service.name != roles.DATABASE}
@@ -169,7 +170,7 @@ def _build_host_options(host: _Host, service: ServiceOptions) -> HostOptions:
 def _plan_configurations(
     host: _Host, service: ServiceOptions, options: HostOptions
 ) -> tuple[production.Choices, dict[str, msgspec.Struct]]:
-    """Return the host's choices with the service, and the configurations to write; raises OperatorError."""
+    """Return the host's settings with the new service, and the configurations to write; raises OperatorError."""
     role, front_end, region = service.role, host.front_end, host.front_end.regions[0]
     storage = None if role == roles.STORAGE else host.configurations.get(roles.STORAGE)
     without = production.Choices(
@@ -211,7 +212,7 @@ def _check_backing(root: Path) -> None:
 
 
 def _require_same_option(role: str, current: msgspec.Struct, wanted: msgspec.Struct) -> None:
-    """Raise ForbiddenError if the host has the service with another setting, which the command would ignore."""
+    """Raise ForbiddenError if the service exists with a different setting, which the command would ignore."""
     field = SERVICES[role].option_field
     if field and getattr(current, field) != getattr(wanted, field):
         raise ForbiddenError(
@@ -221,13 +222,13 @@ def _require_same_option(role: str, current: msgspec.Struct, wanted: msgspec.Str
 
 
 def _find_private_tls_key(host: _Host) -> Path | None:
-    """Return the front end's TLS key if it is in that role's directory, where no other service can read it."""
+    """Return the front end's TLS key if it is in the front end's directory, which other services cannot read."""
     key = host.front_end.tls_key
     return Path(key) if key is not None and Path(key).parent == _FRONT_END_FOLDER else None
 
 
 def _plan_database_access(host: _Host) -> tuple[str, set[Path]]:
-    """Return the storage service's repository, and the front end's credentials for it, of which it needs copies."""
+    """Return the storage service's database URL, and the front end's credential files that it needs copies of."""
     url = host.front_end.regions[0].repository
     named = {Path(value) for _, value in parse_qsl(urlsplit(url).query)}
     credentials = {path for path in named if path.parent == _FRONT_END_FOLDER}
@@ -235,7 +236,7 @@ def _plan_database_access(host: _Host) -> tuple[str, set[Path]]:
 
 
 def _write_secrets(host: _Host, role: str, options: HostOptions) -> OperatorPublic | None:
-    """Give a service its keys and credentials; return its public key if it has one."""
+    """Write a service's keys and credentials, and return its public key if it has one."""
     if options.object_store is not None:
         access_key = files.read(options.object_store.credentials)
         service_files.write_private_file(host.root, role, production.OBJECT_STORE_CREDENTIALS, access_key)
@@ -257,7 +258,7 @@ def _write_secrets(host: _Host, role: str, options: HostOptions) -> OperatorPubl
 
 
 def _extend_endpoint(reached_at: endpoint.Endpoint, role: str, choices: production.Choices) -> endpoint.Endpoint:
-    """Return the addresses that ``keystead env`` and ``keystead status`` use, with that of a new service."""
+    """Add the URL of a new service to the endpoints that ``keystead env`` and ``keystead status`` use."""
     if role == roles.STORAGE and not reached_at.storage:
         return replace(reached_at, storage=format_url(choices.known_as, production.STORAGE_PORT, choices.tls_cert))
     if (identity := choices.identity) is not None and not reached_at.identity:
@@ -266,7 +267,7 @@ def _extend_endpoint(reached_at: endpoint.Endpoint, role: str, choices: producti
 
 
 def _request_admission(host: _Host, role: str, public_key: OperatorPublic, approval: requests.RequestOptions) -> int:
-    """Request the service's operator under the name of its host, by which ``remove-host`` finds it."""
+    """Request that the domain add the service as an operator, named after its host so ``remove-host`` finds it."""
     operator = Operator.of(f"{host.name}-{role}" if host.name else role, public_key, frozenset({PERMISSIONS[role]}))
     fingerprint = operator_fingerprint(operator)
     print_message(f"the key of {operator.name} has the fingerprint {fingerprint}; it works once a quorum approves it")

@@ -1,7 +1,7 @@
-"""``keystead upgrade host``: has the units of this host run this program, one role after the other, or the former one.
+"""``keystead upgrade host``: switches the systemd units to this version, or back, one service at a time.
 
-Keys stay usable, because front ends go on with the modules that run. The former units are kept, and so is the program
-that they run, since each version has a directory of its own.
+Keys stay usable, because front ends use the security modules that are still running. The previous units are saved for a
+rollback. The previous program stays installed too, because each version has its own directory.
 """
 
 import asyncio
@@ -30,32 +30,31 @@ from keystead.host.terminal import Exit, print_message, show_json
 from keystead.persistence.domain_directory import format_level
 
 FORMER: Final = production.STATE / "former-units"
-"""The units before the upgrade."""
+"""Holds copies of the units from before the upgrade."""
 BEGUN: Final = production.STATE / "upgrade.json"
-"""What was wrong with each role before its restart, until the command has come to its end."""
+"""Records the problems that each service had before its restart. Removed when the command completes."""
 PROGRAM: Final = Path("/usr/local/bin/keystead")
-"""The command of this host, a link."""
+"""The symbolic link through which operators run ``keystead``."""
 PATIENCE: Final = 120.0
-"""Seconds for a role to become ready again."""
 _PAUSE: Final = 0.2
 _UNUSABLE: Final = "leaves keys unusable"
 _FIRST: Final = (roles.COORDINATOR, roles.AUTHENTICATION, roles.KEY_STORES)
 _LAST: Final = (roles.CRYPTOGRAPHY, roles.STORAGE, roles.DEVICE, "module")
-"""Modules are last, so that front ends know what new modules may answer. Other roles come between."""
+"""Modules come last, so that front ends already understand their new responses. Other services come between."""
 _UNIT: Final = re.compile(r"keystead-[a-z]+(@[0-9]+)?\.service")
 _STARTED: Final = re.compile(r"^ExecStart=(\S+)", re.MULTILINE)
 
 
 class HostUpgrade(msgspec.Struct, frozen=True):
-    """``keystead upgrade host --json``."""
+    """The JSON output of ``keystead upgrade host``."""
 
     program: str
-    """What the units run now."""
+    """Path of the program that the units now run."""
     restarted: list[str]
 
 
 def in_order(names: Iterable[str]) -> list[str]:
-    """Return the units of roles in the order in which they are upgraded."""
+    """Return the units of Keystead's services in the order in which they are upgraded."""
 
     def place(unit: str) -> tuple[int, int, int]:
         role, number = _role(unit)
@@ -70,13 +69,13 @@ def in_order(names: Iterable[str]) -> list[str]:
 
 
 def _role(unit: str) -> tuple[str, int]:
-    """Return the role of a unit, and the number that it has among those of its kind."""
+    """Return the service that a unit runs, and its instance number (0 if it has none)."""
     role, _, number = unit.removeprefix("keystead-").removesuffix(".service").partition("@")
     return role, int(number or 0)
 
 
 def upgrade_host(*, back: bool, as_json: bool) -> int:
-    """Replace the units, and restart each role once the one before is ready; raises OperatorError."""
+    """Replace the units, and restart each service once the previous one is ready; raises OperatorError."""
     _require_host()
     if not back:
         database_upgrade.check_server()
@@ -86,7 +85,7 @@ def upgrade_host(*, back: bool, as_json: bool) -> int:
     running = units.run(
         "systemctl", "list-units", "--plain", "--no-legend", "--state=active", "keystead-*"
     ).splitlines()
-    begun = _begun()  # may have ended since
+    begun = _begun()  # these units may have stopped since
     ordered = in_order({line.split()[0] for line in running} | begun.keys())
     new = units.shipped().keys() - installed.keys()
     for unit in reversed(ordered) if back else ordered:
@@ -103,26 +102,28 @@ def upgrade_host(*, back: bool, as_json: bool) -> int:
     print_message(f"this host runs {program}")
     print_message("next: the same on the other hosts, one after the other")
     if not back:
-        print_message(f"then, once you are sure that you will not go back: {command('upgrade', 'finish')}")
+        print_message(f"then, once you are sure that you will not roll back: {command('upgrade', 'finish')}")
     return Exit.DONE
 
 
 def _require_host() -> None:
-    """Raise NotFoundError unless systemd runs the roles of this host."""
+    """Raise NotFoundError unless systemd runs the services of this host."""
     if not (production.STATE / INSTALLATION).exists() or not units.are_installed():
-        raise NotFoundError("this host has no units", "see docs/how-to/upgrade.md for keystead up and containers")
+        raise NotFoundError(
+            "this host has no systemd units", "see docs/how-to/upgrade.md for keystead up and containers"
+        )
 
 
 def _begun() -> dict[str, set[str]]:
-    """Return what was wrong with the roles that an interrupted command has restarted, before it did."""
+    """Return, for each unit that an interrupted upgrade restarted, the problems that it had beforehand."""
     return msgspec.json.decode(BEGUN.read_bytes(), type=dict[str, set[str]]) if BEGUN.exists() else {}
 
 
 def _renew() -> dict[str, str]:
-    """Install the units of this program, and keep the former ones until the next upgrade."""
+    """Install the units of this version, and save the previous ones until the next upgrade."""
     former, new = _installed(), units.shipped()
     if _program(former) != _program(new):
-        unfinished = FORMER.with_name(f"{FORMER.name}.new")  # some of them would be no way back
+        unfinished = FORMER.with_name(f"{FORMER.name}.new")  # a partial copy would not allow a rollback
         for folder in (unfinished, FORMER):
             shutil.rmtree(folder, ignore_errors=True)
         for name, text in former.items():
@@ -135,10 +136,13 @@ def _renew() -> dict[str, str]:
 
 
 def _restore() -> dict[str, str]:
-    """Install the former units, except that of the database server: its former Patroni may be unsafe."""
+    """Reinstall the previous units, except the database server's, whose older Patroni may be unsafe."""
     former = {path.name: path.read_text() for path in sorted(FORMER.glob("*"))}
     if not former:
-        raise ForbiddenError("this host has no former units", "install the older version, and have it upgrade the host")
+        raise ForbiddenError(
+            "this host has no previous units to roll back to",
+            "install the older version, and run its keystead upgrade host",
+        )
     if not Path(_program(former)).exists():
         raise NotFoundError(f"{_program(former)} is gone", "install that version again, in the same directory")
     _require_way_back(_program(former))
@@ -151,13 +155,13 @@ def _restore() -> dict[str, str]:
 
 
 def _require_way_back(program: str) -> None:
-    """Raise ForbiddenError if the upgrade was finished, so that the former program cannot read all data."""
+    """Raise ForbiddenError if the upgrade was finished, so that the previous version cannot read all data."""
     needed = VERSIONS.get(format_level(HostDisk(production.DOMAIN)), keystead.__version__)
     version = units.run(program, "--version").split()[-1]
     if _numbers(version) < _numbers(needed):
         raise ForbiddenError(
             f"the upgrade was finished, and version {version} cannot read all data any more",
-            "only a backup leads back: see docs/how-to/upgrade.md",
+            "to roll back, restore a backup: see docs/how-to/upgrade.md",
         )
 
 
@@ -170,12 +174,12 @@ def _installed() -> dict[str, str]:
 
 
 def _program(installed: dict[str, str]) -> str:
-    """Return the program that units run."""
+    """Return the path of the program that these units run."""
     return next((found[1] for text in installed.values() if (found := _STARTED.search(text))), "")
 
 
 def _use(installed: dict[str, str]) -> str:
-    """Let the command of this host lead to the program of the units, and return that."""
+    """Point the ``keystead`` command at the program that these units run, and return that program."""
     program = _program(installed)
     if PROGRAM.is_symlink():
         new = PROGRAM.with_name(f".{PROGRAM.name}.new")
@@ -186,9 +190,10 @@ def _use(installed: dict[str, str]) -> str:
 
 
 def _restart(unit: str, begun: dict[str, set[str]]) -> None:
-    """Restart a role, and wait until it is ready again and keys can be used, if that was so before.
+    """Restart a unit, and wait until it has no problem that it did not have before.
 
-    What an interrupted command has broken was not so before. Otherwise its repetition would go on to break the rest.
+    Problems caused by an interrupted upgrade do not count as pre-existing. Otherwise, repeating the command would go on
+    to break the remaining services.
     """
     role, number = _role(unit)
     configuration = production.CONFIGURATION / f"{role}{f'-{number}' if number else ''}.toml"
@@ -201,14 +206,14 @@ def _restart(unit: str, begun: dict[str, set[str]]) -> None:
         if time.monotonic() > limit:
             raise UnreachableError(
                 f"after its restart, {unit} {' and '.join(sorted(new))}",
-                f"read journalctl -u {unit} and repeat the command, or go back: {command('upgrade', 'host', '--back')}",
+                f"read journalctl -u {unit} and try again, or roll back: {command('upgrade', 'host', '--back')}",
             )
         time.sleep(_PAUSE)
     print_message(f"{unit} is ready")
 
 
 def _problems(configuration: Path) -> set[str]:
-    """Return what is wrong with a role, and with the service of this host."""
+    """Return the current problems of one service, including whether the host's keys are unusable."""
     health, reached = health_of(configuration), read_endpoint(production.STATE)
     url = urlsplit(reached.url)
     parts = asyncio.run(working_parts(reached.host or url.hostname or "", url.port or 0, tls=url.scheme == "https"))

@@ -1,7 +1,7 @@
-"""``keystead host`` and ``keystead join``: add further hosts to a domain.
+"""``keystead host invite``, ``keystead join`` and ``keystead host accept``: add a host to a domain.
 
-An *invitation* tells a new host about the domain. Its *application* tells the domain about the new host: a quorum
-approves it, and the other hosts note its address. Both files are public.
+An *invitation* describes the domain to a new host. The new host's *application* describes it to the domain: a quorum
+approves the application, and the other hosts record the new address. Both files are public.
 """
 
 from collections.abc import Iterator
@@ -40,18 +40,18 @@ from keystead.primitives.signatures import IdentityPublic
 
 T = TypeVar("T")
 APPLICATION: Final = "application.json"
-"""Name of the application in the data directory of a new host."""
+"""File name of the application in the data directory of a new host."""
 _LINK_KEY: Final = f"{roles.operator_key_file(roles.LINK)}.pub"
-"""File with the public key of this host's link, in its data directory."""
+"""Relative to the host's data directory."""
 _MODULE: Final = "module-"
 _ON_EVERY_HOST: Final = frozenset({"0.0.0.0", "::", "127.0.0.1", "::1"})  # noqa: S104 - nothing listens here
 
 
 class Invitation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What a new host needs to know about the domain. Nothing in it is secret."""
+    """The information about a domain that a new host needs. It contains no secrets."""
 
     domain: str
-    """Hexadecimal id."""
+    """The domain ID in hexadecimal."""
     region: str
     account_id: str
     repository: str
@@ -62,29 +62,29 @@ class Invitation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class HostApplication(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What the domain needs to know about a new host. Nothing in it is secret."""
+    """The information about a new host that the domain needs. It contains no secrets."""
 
     domain: str
     host: OtherHost
     member: Member
     operators: dict[Name, str]
-    """OpenSSH public keys of the host's services, by role."""
+    """OpenSSH public keys of the host's services, by service name."""
     further: list[Member] = []
-    """Its other security modules."""
+    """The host's security modules other than ``member``."""
 
     @property
     def members(self) -> list[Member]:
-        """All its security modules."""
+        """All of the host's security modules."""
         return [self.member, *self.further]
 
     def change(self) -> AddHost:
-        """Return the change that a quorum approves; raises FormatError.
+        """Return the domain change that a quorum approves; raises FormatError.
 
-        It covers all of the application but the address of the host. Whoever changes that can only keep hosts apart,
-        since links know each other by their keys.
+        The change covers the whole application except the host's address. An attacker who alters the address can only
+        prevent connections, because links authenticate each other by key.
         """
         if [f"{self.host.name}-{one}" for one in self.host.modules] != [one.name for one in self.members]:
-            raise FormatError("the host does not have the names of its modules")
+            raise FormatError("the host's module names do not match its members")
         listed = [
             Operator.of(
                 operator_name(self.host.name, role), OperatorPublic.from_line(line), frozenset({PERMISSIONS[role]})
@@ -100,7 +100,7 @@ class HostApplication(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class JoinReport(msgspec.Struct, frozen=True):
-    """``keystead join --json``."""
+    """The JSON output of ``keystead join``."""
 
     domain: str
     region: str
@@ -108,22 +108,22 @@ class JoinReport(msgspec.Struct, frozen=True):
     configuration: str
     data: str
     application: str
-    """File that a quorum approves."""
+    """Path of the application file, which a quorum must approve."""
     fingerprint: str
-    """That of the first security module."""
+    """Fingerprint of the first security module."""
     host_fingerprint: str
-    """That of everything that a quorum approves."""
+    """Fingerprint of everything that the quorum approves."""
     next: list[str]
-    """Commands that start the service."""
+    """Commands that the operator runs next to start Keystead."""
 
 
 def operator_name(host: str, role: str) -> str:
-    """Return the name of a service in the domain. A link has that of its host."""
+    """Return a service's operator name in the domain. A link is named after its host."""
     return host if role == roles.LINK else f"{host}-{role}"
 
 
 def read_invitation(path: Path, compared: str | None) -> Invitation:
-    """Return an invitation, and print its fingerprint; raises OperatorError if a person has compared another one."""
+    """Read an invitation and print its fingerprint; raises OperatorError if that is not the expected one."""
     content = files.read(path)
     shown = document_fingerprint(content)
     _require_same(path, shown, compared)
@@ -132,7 +132,7 @@ def read_invitation(path: Path, compared: str | None) -> Invitation:
 
 
 def read_application(path: Path) -> tuple[HostApplication, AddHost]:
-    """Return an application, and the change that adds its host; raises OperatorError."""
+    """Return an application, and the domain change that adds its host; raises OperatorError."""
     found = _decoded(path, files.read(path), HostApplication)
     try:
         return found, found.change()
@@ -144,19 +144,21 @@ def _decoded(path: Path, content: bytes, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(content, type=kind)
     except msgspec.DecodeError as error:
-        raise ForbiddenError(f"{path} is not what this command reads: {error}", "check the name of the file") from None
+        raise ForbiddenError(
+            f"{path} is not in the format that this command expects: {error}", "check the name of the file"
+        ) from None
 
 
 def _require_same(path: Path, shown: str, compared: str | None) -> None:
     if compared is not None and "".join(compared.split()) != shown:
         raise ForbiddenError(
-            f"{path} has the fingerprint {shown}, not the one that you compared",
-            "find out who has changed it on its way, and copy it again",
+            f"{path} has the fingerprint {shown}, not the one that you expected",
+            "find out who changed it in transit, and copy it again",
         )
 
 
 def invite(root: Path, address: str | None, output: Path, *, as_json: bool) -> int:
-    """Write an invitation for a new host. ``address`` is that of this host, None if its configuration has it."""
+    """Write an invitation for a new host. ``address`` is this host's address; None takes it from the configuration."""
     data = inside(root, production.STATE)
     installation, configuration = _joined(root)
     address = address or configuration.address
@@ -182,7 +184,7 @@ def invite(root: Path, address: str | None, output: Path, *, as_json: bool) -> i
         account_id=installation.account_id,
         repository=production.without_password(installation.repository),
         hosts=[this, *_others(root)],
-        # The coordinator could place links there, to have other files published.
+        # A compromised coordinator could put symbolic links there, to get other files published.
         documents={
             path.name: read_regular(path)
             for path in sorted((data / DOMAIN).iterdir())
@@ -191,7 +193,7 @@ def invite(root: Path, address: str | None, output: Path, *, as_json: bool) -> i
     )
     content = msgspec.json.format(msgspec.json.encode(invitation))
     files.write_new(output, content)
-    if not inside(root, production.HOSTS).exists():  # from now on, roles look for other hosts
+    if not inside(root, production.HOSTS).exists():  # from now on, services look for other hosts
         _write_others(root, [])
     shown = document_fingerprint(content)
     if as_json:
@@ -203,7 +205,7 @@ def invite(root: Path, address: str | None, output: Path, *, as_json: bool) -> i
 
 
 def _options_of_join(root: Path) -> Iterator[str]:
-    """Yield the options with which a new host serves as this one does. Capitals stand for what is its own."""
+    """Yield ``join`` options that make a new host serve clients like this one. Capitals are placeholders."""
     yield from ("--start", "--name", "NAME", "--address", f"HOST:{production.LINK_PORT}")
     file = inside(root, production.CONFIGURATION) / f"{roles.CRYPTOGRAPHY}.toml"
     front_end = load(file, role_configuration.CryptographyConfiguration) if file.exists() else None
@@ -219,7 +221,7 @@ def _options_of_join(root: Path) -> Iterator[str]:
 
 
 def accept(root: Path, application: Path, compared: str | None, *, as_json: bool) -> int:
-    """Note the address of a new host, so that this host's roles use its services."""
+    """Record the address of a new host, so that this host's services can use its services."""
     found, change = read_application(application)
     shown = host_fingerprint(change)
     _require_same(application, shown, compared)
@@ -239,10 +241,10 @@ def accept(root: Path, application: Path, compared: str | None, *, as_json: bool
 
 
 def _joined(root: Path) -> tuple[Installation, role_configuration.LinkConfiguration]:
-    """Return what this host is, and the configuration of its link; raises NotFoundError if it has none."""
+    """Return the host's installation record and its link's configuration; raises NotFoundError."""
     installation = DataDirectory(inside(root, production.STATE)).installation()
     if installation is None:
-        raise NotFoundError(f"there is no host in {root}", "make one with keystead init")
+        raise NotFoundError(f"there is no host in {root}", "set one up with keystead init")
     file = inside(root, production.CONFIGURATION) / f"{roles.LINK}.toml"
     if not file.exists():
         raise NotFoundError(f"this host has no link: there is no {file}", "see docs/how-to/join-hosts.md")
@@ -255,16 +257,18 @@ def _others(root: Path) -> list[OtherHost]:
 
 
 def _write_others(root: Path, hosts: list[OtherHost]) -> None:
-    """Write the other hosts where this host's roles read them."""
+    """Write the file from which this host's services learn the other hosts."""
     _, link = _joined(root)
     file = inside(root, production.HOSTS)
     system.HostDisk(file.parent, public=True).write(file.name, dump(OtherHosts(link.sockets, hosts)).encode())
 
 
 def join(options: HostOptions, invitation: Invitation, *, as_json: bool) -> int:
-    """Make the files of a new host, and print what to do next; a host that has them is left as it is."""
+    """Create the files of a new host, and print the next steps. A complete host is left unchanged."""
     if RUNNERS[options.layout].has_pods:
-        raise UsageError("the chart for Kubernetes has all its hosts from the start", "choose another --layout")
+        raise UsageError(
+            "hosts cannot join a Kubernetes installation: the chart creates all of them", "choose another --layout"
+        )
 
     with production_host.making(options) as incoming:
         if (complete := production_host.complete_host(incoming, options)) is not None:
@@ -272,7 +276,7 @@ def join(options: HostOptions, invitation: Invitation, *, as_json: bool) -> int:
             production_host.start(options)
             return Exit.DONE
         if incoming.installation() is None:
-            if options.root == Path("/"):  # where an image is made, the database may be out of reach
+            if options.root == Path("/"):  # while an image is built, the database may be unreachable
                 production_host.check_database(options, invitation.domain)
             production_host.prepare(incoming, options)
             _apply(incoming, options, invitation)
@@ -302,7 +306,7 @@ def _report(host: MadeHost, application: HostApplication) -> JoinReport:
 
 
 def _apply(directory: DataDirectory, options: HostOptions, invitation: Invitation) -> None:
-    """Make the data directory of a host that joins a domain, with its application."""
+    """Create the data directory of a joining host, with its keys and its application."""
     modules = recipe.start_once(
         production_host.first_plan(directory, options),
         partial(first_start.start_blank_modules, domain=invitation.domain),
@@ -310,7 +314,7 @@ def _apply(directory: DataDirectory, options: HostOptions, invitation: Invitatio
     disk = system.HostDisk(directory.path / DOMAIN, public=True)
     for file, content in invitation.documents.items():
         if Path(file).name != file:
-            raise ForbiddenError(f"the invitation has a document {file!r}", "make another invitation")
+            raise ForbiddenError(f"the invitation has an invalid document name {file!r}", "create a new invitation")
         disk.write(file, content)
     read_domain(DomainSource(data=directory.path, directory=directory.path / DOMAIN, domain=invitation.domain))
     randomness = SystemRandomness()
@@ -340,7 +344,7 @@ def _apply(directory: DataDirectory, options: HostOptions, invitation: Invitatio
 
 
 def _show_complete(installation: Installation, state: Path, *, as_json: bool) -> None:
-    """Tell that there is nothing to do, and print the fingerprint again, unless the application was removed."""
+    """Report that there is nothing to do, and print the fingerprint again if the application still exists."""
     file = state / APPLICATION
     shown = host_fingerprint(read_application(file)[1]) if file.exists() else ""
     if as_json:

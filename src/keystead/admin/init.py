@@ -1,4 +1,4 @@
-"""``keystead init``: makes the first host of a domain, for production."""
+"""``keystead init``: sets up the first production host of a domain."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
@@ -21,7 +21,7 @@ from keystead.primitives.randomness import SystemRandomness
 
 
 class InitReport(msgspec.Struct, frozen=True):
-    """``keystead init --json``."""
+    """The JSON output of ``keystead init``."""
 
     domain: str
     region: str
@@ -31,19 +31,19 @@ class InitReport(msgspec.Struct, frozen=True):
     data: str
     operator_key: str
     operator_keys: list[str]
-    """All of them, if several people govern the domain from the start."""
+    """The key files of all operators, for a domain that several people govern from the start."""
     access_key_id: str | None
-    """None if it was written to ``credentials``, or is not in this data, which was in production before."""
+    """None if it was written to ``credentials``, or if the data comes from a production host and lacks it."""
     secret_access_key: str | None
     credentials: str | None
     next: list[str]
-    """Commands that start the service."""
+    """Commands that the operator runs next to start Keystead."""
 
 
 def initialize(options: HostOptions, operator_keys: Sequence[Path], credentials: Path | None, *, as_json: bool) -> int:
-    """Make the files of a host, and print what to do next; a host that has them is left as it is.
+    """Create the files of a host, and print the next steps. A complete host is left unchanged.
 
-    There is a key for each person who governs the domain.
+    ``operator_keys`` has one key file for each person who governs the domain.
     """
     # Absolute, since the first start changes the working directory.
     keys = [key.absolute() for key in operator_keys]
@@ -51,7 +51,9 @@ def initialize(options: HostOptions, operator_keys: Sequence[Path], credentials:
     operators = _operators(keys, options)
     for path in (*keys, *([] if credentials is None else [credentials])):
         if path.is_relative_to(options.state):
-            raise UsageError(f"{path} would be among the files of the roles", "choose a file outside of that directory")
+            raise UsageError(
+                f"{path} would be inside the services' state directory", "choose a file outside of that directory"
+            )
 
     with production_host.making(options) as incoming:
         if (complete := production_host.complete_host(incoming, options)) is not None:
@@ -76,22 +78,24 @@ def initialize(options: HostOptions, operator_keys: Sequence[Path], credentials:
 
 
 def _operators(keys: Sequence[Path], options: HostOptions) -> dict[str, Path]:
-    """Return the keys by the names of their operators: those of the files, if there are several."""
+    """Return the key files by operator name. With several keys, each operator is named after the file."""
     if options.quorum is not None and options.quorum > len(keys):
-        raise UsageError(f"there are no {options.quorum} operators", "repeat --operator-key for each person")
+        raise UsageError(
+            f"a quorum of {options.quorum} needs at least that many operators", "repeat --operator-key for each person"
+        )
     if len(keys) == 1:
         return {roles.PERSON: keys[0]}
     found = {key.name: key for key in keys}
     for name in found:
         if name == options.name or not production_host.is_free_name(name):
-            raise UsageError(f"{name!r} is no name for an operator", "name the key file after its owner, such as ada")
+            raise UsageError(f"{name!r} is not a valid operator name", "name the key file after its owner, such as ada")
     if len(found) < len(keys):
         raise UsageError("two operators have the same name", "name each key file after its owner")
     return found
 
 
 def _require_listed(names: Iterable[str], domain: str, incoming: Path, state: Path) -> None:
-    """Raise UsageError unless a domain that exists has these operators: no further one governs by this command."""
+    """Raise UsageError unless an existing domain lists these operators, because ``init`` cannot add any."""
     # An interrupted command has moved some of the documents, or all.
     documents = [one for place in (state, incoming) for one in (place / data_directory.DOMAIN).glob("*")]
     with TemporaryDirectory() as folder:
@@ -101,13 +105,13 @@ def _require_listed(names: Iterable[str], domain: str, incoming: Path, state: Pa
         listed = {one.name for one in read_domain(source).state.operators}
     if unknown := [name for name in names if name not in listed]:
         raise UsageError(
-            f"the domain of this data exists, and has no operator {', '.join(unknown)}",
-            "name the keys of its operators, and see docs/how-to/operators-and-quorums.md",
+            f"this data already has a domain, which has no operator {', '.join(unknown)}",
+            "give the keys of its operators, and see docs/how-to/operators-and-quorums.md",
         )
 
 
 def _found(incoming: data_directory.DataDirectory, options: HostOptions, operators: Mapping[str, Path]) -> None:
-    """Make the data directory of a new domain."""
+    """Create a new domain in the incoming data directory."""
     plan = production_host.first_plan(incoming, options, operators)
     incoming.check_new_regions(plan.regions)
     for name, key in operators.items():
@@ -136,7 +140,7 @@ def _report(
 
 
 def _prepare_operator_key(path: Path, name: str) -> None:
-    """Create an operator's key unless there is one; raises OperatorError if that cannot be used."""
+    """Create an operator's key if it is missing; raises OperatorError if an existing one is unusable."""
     if path.exists():
         operator_identity(str(path))
     else:
@@ -146,7 +150,7 @@ def _prepare_operator_key(path: Path, name: str) -> None:
 
 
 def _take_operator_key(incoming: Path, target: Path) -> None:
-    """Move the operator's key out of a data directory that was made by ``keystead up``."""
+    """Move the operator's key out of a data directory that ``keystead up`` created."""
     found = incoming / roles.operator_key_file(roles.PERSON)
     if found.exists():
         if not target.exists():
@@ -157,7 +161,7 @@ def _take_operator_key(incoming: Path, target: Path) -> None:
 
 
 def _write_credentials(path: Path, credentials: endpoint.RootCredentials) -> None:
-    """Write the root user's access key as AWS clients read it; raises OperatorError if another file is there."""
+    """Write the root user's access key as an AWS credentials file; raises OperatorError if another file exists."""
     text = (
         f"[default]\naws_access_key_id = {credentials.access_key_id}\n"
         f"aws_secret_access_key = {credentials.secret_access_key}\n"
@@ -193,7 +197,6 @@ def _show(report: InitReport, *, as_json: bool) -> None:
 
 
 def _access_key(report: InitReport) -> tuple[str, ...]:
-    """Return the lines about the root user's access key."""
     if report.credentials is not None:
         return (f"  access key      in {report.credentials}",)
     if report.secret_access_key is None:
@@ -202,7 +205,6 @@ def _access_key(report: InitReport) -> tuple[str, ...]:
 
 
 def _print_complete(installation: data_directory.Installation, state: Path, *, as_json: bool) -> None:
-    """Tell that there is nothing to do."""
     if as_json:
         show_json({"domain": installation.domain, "data": str(state)})
     print_message(f"{state} is complete already; no key and no setting was changed")

@@ -1,4 +1,4 @@
-"""The Kubernetes objects with the files of a new domain, which the chart in ``deploy/helm`` mounts."""
+"""Builds the Secrets and ConfigMaps with the files of a new domain, which the chart in ``deploy/helm`` mounts."""
 
 from base64 import b64encode
 from collections.abc import Mapping
@@ -18,11 +18,11 @@ IDENTITY_CERTIFICATE: Final = "keystead-identity-tls"
 ARCHIVER: Final = "keystead-archiver"
 LINK_SUFFIX: Final = "-link"
 _MOST_IN_OBJECT: Final = 1_000_000
-"""Characters; Kubernetes takes a mebibyte."""
+"""Kubernetes limits an object to 1 MiB."""
 _FILLED: Final = "filled"
-"""File that marks a volume of a pod which has its first files. A backup of the pods has it too."""
+"""Marks a pod's volume that has received its initial files. Backups of the pods contain it too."""
 FIRST_FILES: Final = "first-files"
-"""Component of secrets whose files are on the volumes of pods later. Then the secrets can be deleted."""
+"""Component label of the Secrets that seed the pods' volumes. They can be deleted afterwards."""
 
 
 def objects(
@@ -31,19 +31,19 @@ def objects(
     decided: Installation,
     certificates: Mapping[str, tuple[bytes, bytes]],
 ) -> dict[str, Any]:
-    """Return a list of secrets and configuration maps, made of the files of a data directory.
+    """Return a Kubernetes list of Secrets and ConfigMaps with the files of a data directory.
 
-    ``certificates`` has those of the services for clients, with their keys, by the name of the secret; somebody else
-    creates the missing ones. Raises NotFoundError for restored data that is not of these pods.
+    ``certificates`` maps Secret names to the TLS certificate and key of a client-facing service; the operator creates
+    any that are missing. Raises NotFoundError for restored data that does not come from these pods.
     """
-    # A domain that version 0.2 has founded lists the link of the first one alone.
+    # A domain created by version 0.2 lists only the link of the first authentication service.
     authentication = pods.AUTHENTICATION if _has_link(incoming, pods.SECOND_AUTHENTICATION) else pods.AUTHENTICATION[:1]
     running = pods.running(tuple(choices.modules), identity=choices.identity is not None, authentication=authentication)
     hosts = {role: pods.host_of(role) for role in running}
     if missing := [host for role, host in hosts.items() if not _has_link(incoming, role)]:
         raise NotFoundError(
             f"{incoming} has no key for the link of {', '.join(missing)}",
-            "restore a backup that the chart has taken, and give the options with which its domain was founded",
+            "restore a backup taken by the chart, and give the options with which its domain was created",
         )
     configurations = pods.configurations(choices, authentication)
     texts = {f"{name}.toml": configuration.dump(one) for name, one in configurations.items()}
@@ -83,7 +83,7 @@ def _has_link(incoming: Path, role: str) -> bool:
 
 
 def _documents(files: Mapping[str, str]) -> list[dict[str, Any]]:
-    """Return the domain's documents in as many configuration maps as they need. The chart mounts up to ten."""
+    """Split the domain's documents over as many ConfigMaps as they need. The chart mounts up to ten."""
     parts: list[dict[str, str]] = [{}]
     size = 0
     for name, content in files.items():
@@ -97,7 +97,10 @@ def _documents(files: Mapping[str, str]) -> list[dict[str, Any]]:
 
 
 def _first_files(host: str, files: Mapping[str, str]) -> dict[str, Any]:
-    """Return the secret of a pod with a volume. All pods of a workload see it, so its files have the host's name."""
+    """Return the Secret that seeds a pod's volume.
+
+    All pods of a workload see it, so each file name is prefixed with the host's name.
+    """
     named = {f"{host}.{name}": content for name, content in files.items()}
     found = _secret(f"{host}-{FIRST_FILES}", named)
     found["metadata"]["labels"]["app.kubernetes.io/component"] = FIRST_FILES

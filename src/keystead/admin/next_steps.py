@@ -1,4 +1,4 @@
-"""Tells what ends each problem that ``keystead status`` sees."""
+"""Describes each problem that ``keystead status`` finds, together with the next step that fixes it."""
 
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
@@ -32,9 +32,9 @@ _PARTS: Final[Mapping[str, tuple[str, str]]] = {
         "synchronize it (docs/explanation/several-hosts.md)",
     ),
 }
-"""What does not work, by its name in the answer to ``GET /readyz``, and what to do."""
+"""The problem and next step for each failed component, by its name in the response to ``GET /readyz``."""
 SERVICE: Final = "service"
-"""Stands for the front end and the coordinator together, among the processes that are known to run."""
+"""In the set of running processes, means that the front end or the coordinator accepts connections."""
 _IF_SLOW: Final = "the host may be overloaded, so try again; if it stays so, "
 
 
@@ -43,7 +43,7 @@ class Problem(msgspec.Struct, frozen=True):
 
     what: str
     next_step: str
-    """A command, or what to look at."""
+    """A command to run, or something to check."""
 
 
 def problems(
@@ -54,11 +54,12 @@ def problems(
     away: Collection[str] = (),
     running: Collection[str] = (),
 ) -> Iterator[Problem]:
-    """Return the problems of a service, the most urgent one first. ``away`` are other hosts that are not connected.
+    """Yield the problems of this host, most urgent first.
 
-    ``parts`` has what the front end says of the parts that it needs; it is empty if there is no answer. ``domain`` is
-    None if the coordinator does not answer. ``isolation`` tells whether ``keystead up`` runs the roles. ``running`` has
-    the modules, and ``SERVICE``, that accept connections: if they do not answer, they are slow and not stopped.
+    ``components`` is the front end's health check by component; it is empty if the front end did not respond.
+    ``domain`` is None if the coordinator did not respond. ``isolation`` shows whether ``keystead up`` runs the
+    services. ``running`` lists the modules, and ``FRONT_END_OR_COORDINATOR``, that accept connections: if those do not
+    respond, they are slow rather than stopped.
     """
     has_supervisor = isolation == ISOLATION
     if not parts and domain is None and SERVICE in running:
@@ -116,16 +117,16 @@ def _waiting_change(domain: Status, data: Path) -> Problem:
 
 
 def problems_of_rotation(rotation: RotationStatus | None, data: Path) -> Iterator[Problem]:
-    """Return why a rotation of domain keys waits for people, if it does."""
+    """Yield a problem if a rotation of domain keys is waiting for an operator."""
     if rotation is not None and (rotation.paused or rotation.trouble):
         why = "is paused" if rotation.paused else f"cannot go on: {rotation.trouble}"
         yield Problem(f"the rotation of domain keys {why}", f"see {command('rotation', 'status', data=data)}")
 
 
 def problems_of_roles(reports: Mapping[str, Report | None], slow: Collection[str] = ()) -> Iterator[Problem]:
-    """Return the problems of roles under systemd that neither the front end nor the coordinator tells of.
+    """Yield the problems of systemd services that neither the front end nor the coordinator reports on.
 
-    ``slow`` are the roles without a report that accept connections.
+    ``slow`` lists the services that accept connections but sent no report.
     """
     for role, report in reports.items():
         unit = units.name_of(role)
@@ -139,7 +140,7 @@ def problems_of_roles(reports: Mapping[str, Report | None], slow: Collection[str
 
 
 def problem_of_database(error: RepositoryError) -> Problem:
-    """Return the problem of a database that takes no new connection, while those of the front end still work."""
+    """Return the problem of a database that rejects new connections while existing ones still work."""
     return Problem(
         f"new connections to the database fail: {error}",
         f"if its password has changed: {command('host', 'password', 'FILE')} (docs/how-to/postgresql.md)",
@@ -153,7 +154,7 @@ def _name(module: ModuleStatus) -> str:
 def _problems_of_hosts(away: Collection[str], data: Path) -> Iterator[Problem]:
     if not away:
         return
-    # One request for all of them: that for a single host would wait for the others.
+    # Suggest one request for all hosts: a request for a single host would wait for the other lost ones.
     names = sorted(away)
     lost = command("domain", "request", "remove-host", "--lost", *names, data=data)
     if len(names) == 1:

@@ -1,6 +1,6 @@
-"""Moves the files of a data directory to their places on a production host, and creates what roles need beside them.
+"""Moves the files of a data directory to their production locations, and creates the other files services need.
 
-``production`` says which places these are. Every function may be repeated after an interruption.
+``host.config.production`` defines these locations. Every function can be repeated after an interruption.
 """
 
 import os
@@ -26,14 +26,14 @@ PLACED: Final[Mapping[str, production.Folder]] = {
 
 
 def inside(root: Path, path: Path) -> Path:
-    """Return where an absolute path of a host is, if the host's root directory is ``root``."""
+    """Return the location of a host's absolute path when the host's root directory is ``root``."""
     return root / path.relative_to("/")
 
 
 def take(incoming: Path) -> None:
-    """Make a data directory this user's own; raises ForbiddenError if it has links.
+    """Make this user the owner of a data directory; raises ForbiddenError if it contains links.
 
-    Otherwise whoever ran ``keystead up`` on it could place links there, which lead this command to other files.
+    Otherwise the user who ran ``keystead up`` on it could plant links that lead this command to other files.
     """
     if incoming.is_symlink():
         raise ForbiddenError(f"{incoming} is a link", "move the directory itself there")
@@ -46,31 +46,31 @@ def take(incoming: Path) -> None:
         for name in (*inner, *names):
             if _may_be_elsewhere(os.stat(name, dir_fd=folder, follow_symlinks=False)):
                 raise ForbiddenError(
-                    f"{path}/{name} is a link, or another user's", "remove it, or replace it with a copy"
+                    f"{path}/{name} is a link, or belongs to another user", "remove it, or replace it with a copy"
                 )
 
 
 def _may_be_elsewhere(found: os.stat_result) -> bool:
-    """Return whether a path leads to a file that has another name too, or to a directory that others can change."""
+    """Return whether an entry is a symbolic link, a hard link, or a directory of another user."""
     if stat.S_ISDIR(found.st_mode):
         return found.st_uid != os.geteuid()
     return stat.S_ISLNK(found.st_mode) or (stat.S_ISREG(found.st_mode) and found.st_nlink > 1)
 
 
 def place_all(incoming: Path, modules: Sequence[str], root: Path, accounts: production.Accounts) -> None:
-    """Give each role its files, and the roles that share them the database and the domain's documents."""
+    """Move each service's files, the SQLite database and the domain's documents to their directories."""
     _separate_database(incoming)
     for name in (*modules, *map(roles.device_of, modules), *PLACED):
         folder = PLACED.get(name) or production.folder_of(name)
         shared = folder in {production.DOMAIN_FOLDER, production.REPOSITORY_FOLDER}
-        is_volume = name == roles.EVENTS and inside(root, folder.path).is_dir()  # empty, and root's so far
+        is_volume = name == roles.EVENTS and inside(root, folder.path).is_dir()  # empty, and still owned by root
         if shared or is_volume or (incoming / name).is_dir():
             with open_folders.made(inside(root, folder.path)) as target:
                 _place(incoming / name, target, folder, accounts.owner(folder.user, folder.group))
 
 
 def _separate_database(incoming: Path) -> None:
-    """Give the SQLite database a folder of its own, in which two users may write."""
+    """Give the SQLite database its own directory, in which two users may write."""
     folder = incoming / production.REPOSITORY.name
     folder.mkdir(exist_ok=True)
     for path in sorted(incoming.glob(f"{data_directory.REPOSITORY}*")):
@@ -79,9 +79,9 @@ def _separate_database(incoming: Path) -> None:
 
 
 def _place(source: Path, target: int, folder: production.Folder, owner: tuple[int, int]) -> None:
-    """Move the files of a directory into an open one, and give them to their owner; may be repeated.
+    """Move a directory's files into the open directory ``target``, and set their owner and mode.
 
-    The role may run already, in somebody else's hands. So no path leads through its directory.
+    The service may already be running, and may be compromised, so no path is resolved through its directory.
     """
     for path in sorted(source.iterdir()) if source.is_dir() else ():
         if path.is_dir():
@@ -97,7 +97,7 @@ def _place(source: Path, target: int, folder: production.Folder, owner: tuple[in
 
 
 def _move(source: Path, target: int) -> None:
-    """Move a file into an open directory, also on another file system; never replace one with another content."""
+    """Move a file into an open directory, even across file systems; never replace a file with different content."""
     placed = _placed(source.name, target)
     if placed is not None and placed != source.read_bytes():  # a database that is moved is never read
         raise ForbiddenError(
@@ -108,7 +108,7 @@ def _move(source: Path, target: int) -> None:
 
 
 def _placed(name: str, target: int) -> bytes | None:
-    """Return the content of a file that is in an open directory already, or None."""
+    """Return the content of a file in an open directory, or None if it does not exist."""
     try:
         return folders.read_regular(Path(name), target)
     except FileNotFoundError:
@@ -116,7 +116,7 @@ def _placed(name: str, target: int) -> bytes | None:
 
 
 def make_certificate(names: Sequence[str], incoming: Path, root: Path) -> None:
-    """Create the certificates for clients unless they are there; keys are written first, for each service with one."""
+    """Create missing certificates for clients. Each service's copy of the private key is written first."""
     shared = (production.CERTIFICATE_KEY, production.STORAGE_CERTIFICATE_KEY)
     wanted = {production.CERTIFICATE: shared, production.IDENTITY_CERTIFICATE: (production.IDENTITY_CERTIFICATE_KEY,)}
     for path, places in wanted.items():
@@ -132,7 +132,7 @@ def make_certificate(names: Sequence[str], incoming: Path, root: Path) -> None:
 
 
 def make_archiver_key(incoming: Path, root: Path) -> None:
-    """Create the archiver's key unless there is one, and show its public part to the modules."""
+    """Create the archiver's key if it is missing, and publish its public key for the security modules."""
     file = roles.operator_key_file(roles.AUDIT)
     with open_folders.made(inside(root, production.STATE / file.parent)) as directory:
         placed = _placed(file.name, directory)
@@ -145,7 +145,7 @@ def make_archiver_key(incoming: Path, root: Path) -> None:
 
 
 def make_operator_key(role: str, incoming: Path, root: Path) -> bool:
-    """Create a role's key unless there is one, and return whether it is new: then the domain does not list it."""
+    """Create a service's operator key if it is missing. Return True if it is new, and so not yet in the domain."""
     file = roles.operator_key_file(role)
     if (incoming / file).exists() or inside(root, production.STATE / file).exists():
         return False
@@ -154,7 +154,7 @@ def make_operator_key(role: str, incoming: Path, root: Path) -> bool:
 
 
 def make_runtime_directories(root: Path, modules: tuple[str, ...], accounts: production.Accounts) -> None:
-    """Create the directories of the sockets, as systemd does for its units."""
+    """Create the directories for sockets, as systemd does for its units."""
     runtime = inside(root, production.RUNTIME)
     runtime.mkdir(mode=0o755, parents=True, exist_ok=True)
     runtime.chmod(0o755)
@@ -167,7 +167,7 @@ def make_runtime_directories(root: Path, modules: tuple[str, ...], accounts: pro
 
 
 def make_data_directory(state: Path, modules: tuple[str, ...], reached: endpoint.Endpoint) -> None:
-    """Let operators' commands use the state directory as their data directory."""
+    """Add the links and files that let operator commands use the state directory as a data directory."""
     if modules != roles.MODULES:
         roles.write_roster(state, modules)
     state.chmod(0o755)

@@ -1,7 +1,7 @@
-"""Makes the files of a host for production, from a data directory as ``keystead up`` makes it.
+"""Builds a production host from a data directory in the format of ``keystead up``.
 
-The data directory is ``incoming``, and each of its files is moved to its place. So every step can be repeated, and a
-data directory that is already complete, such as a restored one, is only moved.
+That directory is called ``incoming``, and each of its files is moved to its production location. Every step can
+therefore be repeated, and a complete data directory, such as a restored one, only needs to be moved.
 """
 
 import asyncio
@@ -45,21 +45,21 @@ from keystead.persistence import new_user, sqlite
 from keystead.persistence.engine import display_name
 
 _FINISHED: Final = "incoming.finished"
-"""Its name once all are there."""
+"""The name that the incoming directory gets once all its files are installed."""
 _TARGET: Final = "database"
-"""File of a data directory that names the database to which its repository is moved."""
+"""File in the incoming directory that records the database to which the repository is being moved."""
 PATIENCE: Final = 120.0
-"""Seconds in which keys can be used after a start."""
+"""How long to wait for keys to become usable after a start."""
 _NAME: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,47}")
 _TAKEN: Final = {roles.PERSON, *PERMISSIONS} - {roles.LINK}
-"""Names of other operators of the domain."""
+"""Operator names that a new domain already uses."""
 
 
 @contextmanager
 def making(options: HostOptions) -> Iterator[DataDirectory]:
-    """Keep other commands out of a host within the block, and yield the data directory that its files come from.
+    """Lock a host against other commands, and yield its incoming data directory.
 
-    Raises OperatorError for options that no role could use, before anything is made.
+    Raises OperatorError for invalid options before anything is created.
     """
     _check(options)
     RUNNERS[options.layout].install(options.root)
@@ -74,7 +74,7 @@ def making(options: HostOptions) -> Iterator[DataDirectory]:
 
 
 def complete_host(incoming: DataDirectory, options: HostOptions) -> Installation | None:
-    """Return what was decided for a host whose files are all in their places; None if there is something to do."""
+    """Return the installation record of a fully installed host; None if there is still work to do."""
     if incoming.installation() is not None:
         return None
     complete = adopting.adopt(options.root)
@@ -84,19 +84,19 @@ def complete_host(incoming: DataDirectory, options: HostOptions) -> Installation
 
 
 def prepare(incoming: DataDirectory, options: HostOptions) -> None:
-    """Make an empty data directory for a new host; raises ForbiddenError if there are files of another one."""
+    """Create an empty incoming directory; raises ForbiddenError if another installation's files exist."""
     _require_unused(options.root)
     incoming.prepare()
 
 
 def check_database(options: HostOptions, domain: str | None = None) -> None:
-    """Raise OperatorError unless the roles will be able to use the database, before anything is made for them.
+    """Raise OperatorError unless the services will be able to use the database.
 
-    It must have the ``domain`` that a host joins, or none for a new one.
+    The database must hold the ``domain`` that the host joins, or no domain if a new one is created.
     """
-    if options.database is None or RUNNERS[options.layout].has_pods:  # which alone may reach it
+    if options.database is None or RUNNERS[options.layout].has_pods:  # only the pods may be able to reach it
         return
-    if options.has_own_database:  # it is not there yet, or lets this host in once a quorum has approved it
+    if options.has_own_database:  # it does not exist yet, or admits this host only after a quorum approves it
         return
     with TemporaryDirectory() as folder:
         if options.database_password is not None:
@@ -111,7 +111,7 @@ def check_database(options: HostOptions, domain: str | None = None) -> None:
 
 
 def start(options: HostOptions, *, waits: bool = False) -> None:
-    """Start the roles of a host whose files are complete, if that was chosen. ``waits`` until keys can be used."""
+    """Start the services of a complete host if ``--start`` was given, and optionally wait until keys are usable."""
     if not options.start:
         return
     has_devices = any(production.CONFIGURATION.glob("device-*.toml"))
@@ -134,7 +134,7 @@ async def _until_healthy(state: Path) -> None:
 def first_plan(
     incoming: DataDirectory, options: HostOptions, operators: Mapping[str, Path] = MappingProxyType({})
 ) -> Plan:
-    """Return the plan for a first start that serves nothing; ``operators`` are the key files of people by name."""
+    """Return the plan for a first start that serves no clients. ``operators`` maps people's names to key files."""
     region = options.region or data_directory.DEFAULT_REGION
     account = options.account_id or data_directory.DEFAULT_ACCOUNT
     data_directory.check_choices(account, [region])
@@ -159,14 +159,13 @@ def first_plan(
 
 
 def finish(incoming: DataDirectory) -> None:
-    """Remove the data directory, whose files are in their places."""
+    """Remove the incoming directory after all its files have been installed."""
     finished = incoming.path.with_name(_FINISHED)
     incoming.path.rename(finished)
     _discard(finished)
 
 
 def _discard(finished: Path) -> None:
-    """Remove what is left of a data directory whose files are in their places."""
     if finished.is_dir():
         HostDisk(finished).remove(str(data_directory.CREDENTIALS))
         shutil.rmtree(finished)
@@ -174,7 +173,7 @@ def _discard(finished: Path) -> None:
 
 
 def _check(options: HostOptions) -> None:
-    """Raise OperatorError for options that no role could use, before anything is made."""
+    """Raise OperatorError for invalid options, before anything is created."""
     if options.has_own_database:
         own_database.check(options)
     elif options.database is not None:
@@ -185,7 +184,7 @@ def _check(options: HostOptions) -> None:
     up.check_identity_names(options.identity_names, has_service=options.identity)
     RUNNERS[options.layout].check(options)
     if options.start and not (RUNNERS[options.layout].has_units and options.root == Path("/")):
-        raise UsageError("only the units of this host can be started here", "omit --start")
+        raise UsageError("--start works only for the systemd units of this host", "omit --start")
     _check_certificate(options)
     _check_identity_certificate(options)
     if options.address:
@@ -193,18 +192,16 @@ def _check(options: HostOptions) -> None:
         if not options.name:
             raise UsageError("only a host with a name can be joined with others", "give --name, or omit --address")
     if options.name and not is_free_name(options.name):
-        raise UsageError(
-            f"{options.name!r} is not a name for a host", "write a short one in lower case, such as host-a"
-        )
+        raise UsageError(f"{options.name!r} is not a valid host name", "use a short lowercase name, such as host-a")
 
 
 def is_free_name(name: str) -> bool:
-    """Return whether a host or person can have this name in a new domain."""
+    """Return whether a host or a person can have this name in a new domain."""
     return _NAME.fullmatch(name) is not None and name not in _TAKEN
 
 
 def _check_certificate(options: HostOptions) -> None:
-    """Raise OperatorError unless the front end may listen with this certificate, or without one."""
+    """Raise OperatorError unless the front end's TLS options are valid for its listen address."""
     if (options.tls_cert is None) != (options.tls_key is None):
         raise UsageError("TLS needs a certificate and its key", "give both --tls-cert and --tls-key")
     if options.tls_cert is not None and options.tls_names:
@@ -215,7 +212,7 @@ def _check_certificate(options: HostOptions) -> None:
 
 
 def _check_identity_certificate(options: HostOptions) -> None:
-    """Raise OperatorError unless the identity service has a certificate of its own, if it needs one."""
+    """Raise OperatorError unless the identity service has its own certificate, if it needs one."""
     certificate, key = options.identity_tls_cert, options.identity_tls_key
     if (certificate is None) != (key is None) or (certificate is not None and not options.identity):
         raise UsageError(
@@ -226,7 +223,7 @@ def _check_identity_certificate(options: HostOptions) -> None:
         return
     if options.tls_cert is not None and key in (None, options.tls_key):
         raise UsageError(
-            "with the key of the front end, whoever controls that could pose as the identity service",
+            "with the front end's TLS key, a compromised front end could impersonate the identity service",
             "give a certificate with another key: --identity-tls-cert and --identity-tls-key",
         )
     if certificate is not None and key is not None:
@@ -235,13 +232,13 @@ def _check_identity_certificate(options: HostOptions) -> None:
 
 def _check_files(certificate: Path, key: Path, root: Path) -> None:
     if not (certificate.is_absolute() and key.is_absolute()):
-        raise UsageError("the roles run in another directory", "give absolute paths of certificate and key")
+        raise UsageError("the services run in another directory", "give absolute paths for the certificate and key")
     listener.Certificate(str(placing.inside(root, certificate)), str(placing.inside(root, key)))
 
 
 @contextmanager
 def _locked(state: Path) -> Iterator[Path]:
-    """Create the state directory if necessary, and keep other commands out of it."""
+    """Create the state directory if necessary, and lock it against other commands."""
     try:
         state.mkdir(mode=0o755, parents=True, exist_ok=True)
     except OSError as error:
@@ -257,7 +254,6 @@ def _locked(state: Path) -> Iterator[Path]:
 
 
 def _require_unused(root: Path) -> None:
-    """Raise ForbiddenError if there are files of another installation."""
     for place in (production.STATE, production.CONFIGURATION):
         folder = placing.inside(root, place)
         for path in sorted(folder.iterdir()) if folder.is_dir() else ():
@@ -271,11 +267,11 @@ def _require_unused(root: Path) -> None:
 
 
 def settle(incoming: DataDirectory, options: HostOptions) -> MadeHost:
-    """Move everything to its place, and write the configuration; may be repeated after an interruption."""
+    """Move all files to their locations and write the configuration. Can be repeated after an interruption."""
     if (objects := incoming.path / data_directory.OBJECT_STORE).exists():
         raise ForbiddenError(
             f"the objects in {objects} would be lost, since their object store runs only under keystead up",
-            "copy them as docs/how-to/store-objects.md says, and move that folder away",
+            "copy them as docs/how-to/store-objects.md says, and move that directory away",
         )
     if options.object_store is not None:
         production_storage.prepare(options.object_store, incoming.path, options.state)
@@ -285,7 +281,7 @@ def settle(incoming: DataDirectory, options: HostOptions) -> MadeHost:
 
 
 def _decided(incoming: DataDirectory, options: HostOptions) -> Installation:
-    """Return the choices of the first start, with the database that the keys are in now."""
+    """Return the installation record of the first start, after moving the keys to the chosen database."""
     decided = incoming.installation()
     if decided is None:
         raise OperatorError(f"{incoming.path} is incomplete", "run the command again")
@@ -338,10 +334,10 @@ def choose_identity_certificate(options: HostOptions) -> production.IdentityServ
 def _devices(
     decided: Installation, modules: tuple[str, ...], incoming: Path, options: HostOptions
 ) -> dict[str, role_configuration.HardwareSecurityModule]:
-    """Return the hardware security modules by module, and give each device service its PIN and the domain's id."""
+    """Return each module's hardware security module, and give each device service its PIN and the domain ID."""
     found = {}
     for name in modules:
-        folders = incoming / name, options.state / name  # where it is after an interruption
+        folders = incoming / name, options.state / name  # an interrupted command may have moved it already
         for file in (folder / roles.DEVICE_FILE for folder in folders if (folder / roles.DEVICE_FILE).exists()):
             found[name] = roles.read_device(file)
             disk = HostDisk(incoming / roles.device_of(name))
@@ -356,7 +352,7 @@ def _devices(
 
 
 def _use_database(incoming: DataDirectory, decided: Installation, options: HostOptions) -> Installation:
-    """Move the repository to the database that was chosen, and give its password to the roles that use it."""
+    """Move the repository to the chosen database, and give the password to the services that use it."""
     if options.database is None:
         return decided
     if options.database_password is not None:
@@ -381,9 +377,10 @@ def _use_database(incoming: DataDirectory, decided: Installation, options: HostO
 
 
 def _was_moved(incoming: DataDirectory, decided: Installation, database: str, url: str, *, is_reachable: bool) -> bool:
-    """Return whether an interrupted command has moved the repository to the database, all of it at once.
+    """Return whether an interrupted command has already moved the repository, which happens atomically.
 
-    The database is noted while it is still empty: what it has of this domain later can only come from that command.
+    The database is recorded while it is still empty, so any data of this domain found there later must come from that
+    command.
     """
     if not is_reachable:
         return False
@@ -398,7 +395,7 @@ def _was_moved(incoming: DataDirectory, decided: Installation, database: str, ur
 
 
 def write_password(incoming: Path, source: Path, *, has_storage: bool = False) -> None:
-    """Give the database's password to each role that uses it, in a file that PostgreSQL's clients read."""
+    """Give each service that uses the database a PostgreSQL password file."""
     content = password_file(source)
     for role in (
         roles.COORDINATOR,
@@ -410,6 +407,6 @@ def write_password(incoming: Path, source: Path, *, has_storage: bool = False) -
 
 
 def password_file(source: Path) -> bytes:
-    """Return the password in a file as PostgreSQL's clients read it."""
+    """Return the content of a PostgreSQL password file for the password in ``source``."""
     password = decode_text(files.read(source)).rstrip("\r\n")
     return f"*:*:*:*:{password}\n".encode()  # not escaped: asyncpg takes the rest of the line as it is

@@ -1,4 +1,4 @@
-"""The storage service of a production host, which ``keystead init`` and ``keystead join`` set up on request."""
+"""Sets up the optional storage service of a production host, for ``keystead init`` and ``keystead join``."""
 
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -12,15 +12,15 @@ from keystead.host.system import HostDisk
 
 
 class ObjectStoreAccess(msgspec.Struct, frozen=True):
-    """The S3-compatible store behind the storage service."""
+    """The URL and credentials of the S3-compatible store behind the storage service."""
 
     url: str
     credentials: Path
-    """File with its access key id and secret access key, on a line each."""
+    """File with two lines: the access key ID and the secret access key."""
 
 
 def chosen(url: str | None, credentials: Path | None) -> ObjectStoreAccess | None:
-    """Return the object store that the options name; raises UsageError unless they are given together."""
+    """Return the object store that the options name; raises UsageError if only one of them is given."""
     if url is None and credentials is None:
         return None
     if url is None or credentials is None:
@@ -41,8 +41,8 @@ def check(store: ObjectStoreAccess) -> None:
 
 
 def prepare(store: ObjectStoreAccess, incoming: Path, state: Path) -> None:
-    """Give the storage service its access key; raises ForbiddenError if the domain does not know the service."""
-    places = incoming / roles.STORAGE, state / roles.STORAGE  # where it is after an interruption
+    """Give the storage service its access key; raises ForbiddenError if the domain does not list the service."""
+    places = incoming / roles.STORAGE, state / roles.STORAGE  # an interrupted command may have moved it
     if not any((place / roles.OPERATOR_KEY).exists() for place in places):
         raise ForbiddenError(
             "this data directory has a domain already, which does not list the storage service",
@@ -52,10 +52,9 @@ def prepare(store: ObjectStoreAccess, incoming: Path, state: Path) -> None:
 
 
 def _read(store: ObjectStoreAccess) -> bytes:
-    """Return the access key's file; raises OperatorError."""
     content = files.read(store.credentials)
     if len(content.split()) != 2:  # noqa: PLR2004 - identifier and secret
         raise UsageError(
-            f"{store.credentials} does not have an access key", "write its id and its secret to it, on a line each"
+            f"{store.credentials} does not contain an access key", "write the access key ID and the secret on two lines"
         )
     return content

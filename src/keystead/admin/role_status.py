@@ -1,4 +1,4 @@
-"""Finds, for ``keystead status``, the roles of a host that are stopped, slow, or unknown to the metrics exporter."""
+"""Finds the services of a host that are stopped, slow, or not monitored by the metrics exporter."""
 
 import socket
 from collections.abc import Collection, Iterable
@@ -17,14 +17,14 @@ from keystead.transport.monitoring import read_reports
 from keystead.transport.unix import UnixNetwork, is_listening
 
 _OPTIONAL_ROLES: Final = [name for name, service in SERVICES.items() if service.enabled_by]
-"""The front end and the coordinator report on the other roles."""
+"""The front end and the coordinator report on all other services."""
 _CONNECT_TIMEOUT_SECONDS: Final = 1.0
 
 
 async def check_units() -> tuple[list[Problem], list[str]]:
-    """Return problems and warnings of the optional roles, if systemd runs the host of the working directory.
+    """Return problems and warnings for the optional services, if systemd runs the host in the working directory.
 
-    Containers have configuration files for roles that were never meant to run.
+    Containers are skipped, because they have configuration files for services that were never meant to run.
     """
     if Path.cwd() != production.STATE or not units.are_installed():
         return [], []
@@ -32,7 +32,7 @@ async def check_units() -> tuple[list[Problem], list[str]]:
 
 
 async def check_configured_roles(folder: Path) -> tuple[list[Problem], list[str]]:
-    """Return problems and warnings of each optional role with a file in a folder, for which systemd starts it."""
+    """Return problems and warnings for each optional service that has a configuration file, and so should run."""
     addresses: dict[str, str] = {}
     problems: list[Problem] = []
     for path in [folder / f"{role}.toml" for role in _OPTIONAL_ROLES]:
@@ -60,7 +60,7 @@ def _warn_of_unwatched(folder: Path, addresses: dict[str, str]) -> list[str]:
 
 
 def is_service_running(host: str, port: int) -> bool:
-    """Return whether the coordinator or the front end accepts connections, however slowly it answers."""
+    """Return whether the coordinator or the front end accepts connections, however slowly it responds."""
     if is_listening(roles.address(roles.COORDINATOR)):
         return True
     try:
@@ -73,7 +73,7 @@ def is_service_running(host: str, port: int) -> bool:
 
 
 def find_running_modules(members: Iterable[str], other_hosts: Collection[str]) -> set[str]:
-    """Return the members that are modules of this host and accept connections."""
+    """Return the domain members that are modules of this host and accept connections."""
     listening = [name for name in roles.read_roster(Path()) if is_listening(roles.address(name))]
     remote = tuple(f"{host}-module-" for host in other_hosts)
     return {

@@ -1,4 +1,4 @@
-"""What runs the roles of a host in production: which options that allows, and where the files go."""
+"""The production layouts (systemd, containers, Kubernetes): which options each allows, and where its files go."""
 
 import asyncio
 import shlex
@@ -25,10 +25,9 @@ from keystead.primitives.certificates import self_signed
 from keystead.primitives.randomness import SystemRandomness
 
 OBJECTS: Final = "keystead.json"
-"""File with the objects for Kubernetes."""
 _FILES_OF_DATABASE: Final = frozenset({"sslrootcert", "sslcert", "sslkey", "sslcrl"})
-"""Parameters in the URL of a database that name files."""
-_NETWORK: Final = "/etc/systemd/system/keystead-{role}.service.d/network.conf"
+"""Query parameters of a database URL whose values are file paths."""
+_NETWORK: Final = "/etc/systemd/system/keystead-{name}.service.d/network.conf"
 CONFIGURATION_HEADING: Final = (
     "# Written by keystead. docs/reference/configuration.md has all fields, and their defaults.\n"
 )
@@ -49,37 +48,38 @@ ReadWritePaths={directories}
 
 
 class Runner(ABC):
-    """What runs the roles of a host."""
+    """A system that runs the services of a production host."""
 
     has_libraries = False
-    """Whether roles may use what is installed on the host, such as the library of a hardware security module."""
+    """Whether services can load libraries installed on the host, such as an HSM's PKCS #11 library."""
     has_pods = False
-    """Whether each role has a pod, which is a host of its own. All of them are in the domain from the start."""
+    """Whether each service has a pod, which counts as a host. The domain lists all of them from the start."""
     has_units = False
-    """Whether ``--start`` can start the roles."""
+    """Whether ``--start`` can start the services."""
     metrics_host = "127.0.0.1"
-    """Address at which the metrics exporter listens."""
+    """Address on which the metrics exporter listens."""
 
-    def accounts(self, root: Path) -> production.Accounts:  # noqa: ARG002 - only some have those of the host
+    def accounts(self, root: Path) -> production.Accounts:  # noqa: ARG002 - only systemd uses the host's accounts
         """Return the users and groups that own the files; raises NotFoundError."""
         return production.Accounts(production.NUMBERS, production.NUMBERS)
 
-    def number_of_modules(self, devices: int, used: int, least: int) -> int:  # noqa: ARG002 - only some have both
-        """Return how many security modules a new host has, at least so many. Containers are declared one by one.
+    def number_of_modules(self, devices: int, used: int, least: int) -> int:  # noqa: ARG002 - only systemd uses both
+        """Return the number of security modules for a new host; by default ``minimum``.
 
-        The host has so many hardware security modules, and may use so many cores, as ``cores.chosen`` takes them.
+        Containers are declared one by one, so their number is fixed. ``devices`` is the number of hardware security
+        modules, and ``core_setting`` is the value of ``--cores``.
         """
         return least
 
     def check(self, options: HostOptions) -> None:
-        """Raise OperatorError for options that its roles could not use."""
+        """Raise OperatorError for options that this target does not support."""
         if options.object_store is not None:
             raise UsageError("the container images have no storage service", "omit --object-store")
         if options.devices:
             raise UsageError("the container images have no library of a hardware security module", "omit --device")
 
     def install(self, root: Path) -> None:  # noqa: B027 - most need nothing
-        """Make what the roles need on every host, unless it is there; raises OperatorError."""
+        """Install whatever the services need on every host, if it is missing; raises OperatorError."""
 
     def move_database(self, source: Path, url: str) -> None:
         """Move the repository from a SQLite file to another database."""
@@ -89,16 +89,16 @@ class Runner(ABC):
     def place(
         self, incoming: Path, decided: Installation, choices: production.Choices, options: HostOptions
     ) -> MadeHost:
-        """Bring the files of a data directory to their places, and write the configuration."""
+        """Move the files of a data directory to their locations, and write the configuration."""
 
 
 class _OneHost(Runner):
-    """A runner whose roles share the files of one host."""
+    """A target whose services share the file system of one host."""
 
     def place(
         self, incoming: Path, decided: Installation, choices: production.Choices, options: HostOptions
     ) -> MadeHost:
-        """Bring the files of a data directory to their places, and write the configuration."""
+        """Move the files of a data directory to their locations, and write the configuration."""
         modules, state = tuple(choices.modules), options.state
         operators = {roles.LINK: options.name, roles.IDENTITY: roles.IDENTITY if options.identity else ""}
         new = [
@@ -113,7 +113,7 @@ class _OneHost(Runner):
         self.complete(options, choices)
         reached = _endpoint(options, choices)
         placing.make_data_directory(state, modules, reached)
-        # With the password file of the authentication service, as whose user some commands run.
+        # This URL uses the authentication service's password file, because some commands run as that user.
         repository = None if choices.database is None else choices.repository(roles.AUTHENTICATION)
         # Written last: from now on, the host is complete.
         HostDisk(state, public=True).write(
@@ -131,34 +131,34 @@ class _OneHost(Runner):
 
     @abstractmethod
     def complete(self, options: HostOptions, choices: production.Choices) -> None:
-        """Make what else the roles need on the host."""
+        """Create whatever else the services need on the host."""
 
-    def starting(self, choices: production.Choices) -> list[str]:  # noqa: ARG002 - only some are always the same
-        """Return the commands that start the service, if they are known."""
+    def starting(self, choices: production.Choices) -> list[str]:  # noqa: ARG002 - only systemd uses it
+        """Return the commands that start Keystead, if they are known."""
         return []
 
 
 class Systemd(_OneHost):
-    """The units of ``deploy/systemd``, which use what is on the host."""
+    """The systemd units in ``deploy/systemd``, which use the host's users and libraries."""
 
     has_libraries = True
     has_units = True
 
     def accounts(self, root: Path) -> production.Accounts:
-        """Return the users and groups of the host in ``root``; raises NotFoundError if it has no list of them."""
+        """Return the users and groups of the host in ``root``; raises NotFoundError if their files are missing."""
         return production.accounts(root)
 
     def number_of_modules(self, devices: int, used: int, least: int) -> int:
-        """Return one for each hardware security module, or as many as the cores can keep busy."""
+        """Return one module for each hardware security module, or else as many as the cores can keep busy."""
         return max(devices, least) if devices else cores.modules(cores.chosen(used), least)
 
     def install(self, root: Path) -> None:
-        """Make users and folders, and install the units unless the host has some already."""
+        """Create users and directories, and install the units unless the host already has them."""
         if root == Path("/"):
             (units.make_users if units.are_installed() else units.install)()
 
     def check(self, options: HostOptions) -> None:
-        """Raise OperatorError for options that the units could not use."""
+        """Raise OperatorError for options that the units do not support."""
         if any("://" not in place and not Path(place).is_absolute() for place in options.audit_archives):
             raise UsageError("the archiver runs in another directory", "give the absolute path of an archive")
         up.check_archives(options.audit_archives)
@@ -170,10 +170,10 @@ class Systemd(_OneHost):
             _check_files_of(options.database, options.root)
 
     def complete(self, options: HostOptions, choices: production.Choices) -> None:
-        """Let the units reach the database and the archives."""
+        """Write the drop-in files that give units access to the database and the archives."""
         if choices.database is not None and _is_remote(choices.database):
             for role in (roles.COORDINATOR, roles.AUTHENTICATION):
-                _write_drop_in(options.root, _NETWORK.format(role=role), _DROP_IN)
+                _write_drop_in(options.root, _NETWORK.format(name=role), _DROP_IN)
         directories = " ".join(_in_unit(place) for place in options.audit_archives if "://" not in place)
         if directories:
             _write_drop_in(options.root, _ARCHIVE, _TO_DIRECTORIES.format(directories=directories))
@@ -187,13 +187,13 @@ class Systemd(_OneHost):
 
 
 class Containers(_OneHost):
-    """The containers of ``deploy/containers``, on one host."""
+    """The containers in ``deploy/container``, on one host."""
 
-    # A container has a loopback address of its own, and what else can reach it is up to the runtime.
+    # A container has its own loopback interface. The container runtime decides who else can reach it.
     metrics_host = "0.0.0.0"  # noqa: S104
 
     def check(self, options: HostOptions) -> None:
-        """Raise OperatorError for options that the containers could not use."""
+        """Raise OperatorError for options that the containers do not support."""
         if options.audit_archives:
             raise UsageError(
                 "the containers include no archiver of audit trails",
@@ -202,23 +202,23 @@ class Containers(_OneHost):
         super().check(options)
 
     def complete(self, options: HostOptions, choices: production.Choices) -> None:
-        """Make the directories of the sockets, which containers share."""
+        """Create the socket directories, which the containers share."""
         placing.make_runtime_directories(options.root, tuple(choices.modules), self.accounts(options.root))
 
 
 class Kubernetes(Runner):
-    """The pods of ``deploy/helm``, each of which is a host of the domain. Their files are objects of Kubernetes."""
+    """The pods in ``deploy/helm``. Each is a host of the domain, and gets its files from Kubernetes objects."""
 
     has_pods = True
 
     def check(self, options: HostOptions) -> None:
-        """Raise UsageError for what the pods of the chart cannot use."""
+        """Raise UsageError for options that the chart does not support."""
         if options.root == Path("/"):
-            raise UsageError("the objects for Kubernetes go to a file", "name a new directory for it with --root")
+            raise UsageError("the Kubernetes objects are written to a file", "give a new directory for it with --root")
         if options.database is None:
             raise UsageError("pods cannot share a SQLite file", "give --database")
         if options.name:
-            raise UsageError("each pod is a host and has its name", "omit --name")
+            raise UsageError("each pod is a host with its own name", "omit --name")
         if options.tls_cert is not None or options.identity_tls_cert is not None:
             raise UsageError(
                 "certificates are secrets in Kubernetes",
@@ -229,13 +229,13 @@ class Kubernetes(Runner):
         super().check(options)
 
     def move_database(self, source: Path, url: str) -> None:  # noqa: ARG002 - it may only be reachable from the pods
-        """Leave it to the coordinator to make the repository, which is possible without keys."""
+        """Check that there are no keys to move. The coordinator then creates the repository itself."""
         require_no_keys(source)
 
     def place(
         self, incoming: Path, decided: Installation, choices: production.Choices, options: HostOptions
     ) -> MadeHost:
-        """Write the objects to a file, in place of the files of a host."""
+        """Write the Kubernetes objects to one file, instead of installing files on a host."""
         choices = _in_first_pods(incoming, choices)
         if choices.audit_archives:
             (incoming / roles.AUDIT).mkdir(exist_ok=True)
@@ -256,7 +256,7 @@ class Kubernetes(Runner):
 
 
 def _in_first_pods(incoming: Path, choices: production.Choices) -> production.Choices:
-    """Give modules the names of the pods that the chart has, which others had before a recovery."""
+    """Renumber the modules from 1 to match the chart's pods. After a recovery they can have other numbers."""
     names = roles.first_modules(len(choices.modules))
     for name, former in zip(names, choices.modules, strict=True):
         if name != former and (incoming / former).is_dir():
@@ -272,19 +272,23 @@ RUNNERS: Final[Mapping[production.Layout, Runner]] = {
 
 
 def _check_files_of(database: str, root: Path) -> None:
-    """Raise OperatorError unless the files that the URL of a database names are on the host."""
+    """Raise OperatorError unless the files named in a database URL exist on the host."""
     for option, values in parse_qs(urlsplit(database).query).items():
         for path in map(Path, values if option in _FILES_OF_DATABASE else ()):
             if not path.is_absolute():
                 raise UsageError(
-                    f"the roles run in another directory than {path}", f"give an absolute path as {option}"
+                    f"{path} is relative, but the services run in another directory",
+                    f"give an absolute path as {option}",
                 )
             if not placing.inside(root, path).exists():
                 raise NotFoundError(f"there is no file {path}, which the URL of the database names", "copy it there")
 
 
 def require_no_keys(repository: Path) -> None:
-    """Raise ForbiddenError if a database has keys. Without any, the coordinator can make another from the documents."""
+    """Raise ForbiddenError if a SQLite database contains keys.
+
+    Without keys, the coordinator can rebuild the database from the domain's documents.
+    """
     with sqlite.connected_to_read(repository) as connection:
         if connection.execute("SELECT 1 FROM keys LIMIT 1").fetchone() is not None:
             raise ForbiddenError(
@@ -293,7 +297,7 @@ def require_no_keys(repository: Path) -> None:
 
 
 def _endpoint(options: HostOptions, choices: production.Choices) -> endpoint.Endpoint:
-    """Return the addresses for clients."""
+    """Return the URLs for clients."""
     known_as, identity, certificate = choices.known_as, choices.identity, choices.tls_cert
     return endpoint.Endpoint(
         format_url(known_as, options.port, certificate),
@@ -306,7 +310,7 @@ def _endpoint(options: HostOptions, choices: production.Choices) -> endpoint.End
 
 
 def _write_configurations(options: HostOptions, choices: production.Choices) -> None:
-    """Write the configuration files that are missing; those that are there may have been edited."""
+    """Write the missing configuration files. Existing ones are left alone, because they may have been edited."""
     directory = placing.inside(options.root, production.CONFIGURATION)
     directory.mkdir(mode=0o755, parents=True, exist_ok=True)
     directory.chmod(0o755)
@@ -315,7 +319,6 @@ def _write_configurations(options: HostOptions, choices: production.Choices) -> 
 
 
 def _in_unit(path: str) -> str:
-    """Return a path as systemd's units have it."""
     escaped = path.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
     return f'"{escaped}"'
 
@@ -329,13 +332,13 @@ def _write_drop_in(root: Path, place: str, text: str) -> None:
 
 def _write_missing(path: Path, text: str) -> None:
     if path.exists():
-        terminal.print_message(f"{path} is there already, and stays as it is")
+        terminal.print_message(f"{path} already exists and was not changed")
     else:
         HostDisk(path.parent, public=True).write(path.name, text.encode())
 
 
 def _is_remote(url: str) -> bool:
-    """Return whether a database is reached over the network, and not over a Unix socket."""
+    """Return whether a database is reached over the network rather than a Unix socket."""
     parts = urlsplit(url)
     hosts = [unquote(one.rpartition("@")[2]) for one in parts.netloc.split(",")] + parse_qs(parts.query).get("host", [])
     return any(host and not host.startswith("/") for host in hosts)

@@ -21,7 +21,7 @@ from keystead.primitives.randomness import SystemRandomness
 
 
 def write_private_file(root: Path, role: str, name: str, content: bytes) -> None:
-    """Write a file into the directory of a role, which may run already and could place links there."""
+    """Write a file into a service's directory. The service may be running, and could plant symbolic links there."""
     folder, state = production.folder_of(role), inside(root, production.STATE)
     owner = production.accounts(root).owner(folder.user, folder.group)
     with TemporaryDirectory(dir=state, prefix=".") as staging, open_folders.made(state / role) as target:
@@ -33,12 +33,12 @@ def write_private_file(root: Path, role: str, name: str, content: bytes) -> None
 
 
 def write_public_file(root: Path, path: Path, content: bytes) -> None:
-    """Write a file of the host that every role may read."""
+    """Write a host file that every service may read."""
     HostDisk(inside(root, path.parent), public=True).write(path.name, content)
 
 
 def ensure_operator_key(root: Path, role: str) -> OperatorPublic:
-    """Return the public key of a role, after creating its key if it has none; raises OperatorError."""
+    """Return a service's public key, creating its key pair if necessary; raises OperatorError."""
     path = inside(root, production.STATE / roles.operator_key_file(role))
     if path.exists():
         try:
@@ -63,7 +63,7 @@ def ensure_identity_certificate(root: Path, names: tuple[str, ...]) -> None:
 
 
 def write_configuration(root: Path, role: str, current: msgspec.Struct | None, wanted: msgspec.Struct) -> None:
-    """Write the configuration of a role. In an existing file, only the lines of changed fields are replaced."""
+    """Write a service's configuration. In an existing file, only the lines of changed fields are replaced."""
     path = production.CONFIGURATION / f"{role}.toml"
     text = None
     if current is not None:

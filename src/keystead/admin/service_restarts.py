@@ -1,4 +1,4 @@
-"""Starts a service that was added to a host under systemd, and restarts the roles that must learn of it."""
+"""Starts a service that was added to a systemd host, and restarts the services that depend on it."""
 
 import time
 from collections.abc import Sequence
@@ -17,17 +17,17 @@ _POLL_INTERVAL_SECONDS: Final = 0.2
 
 
 def list_dependent_roles(service: str, configured: Sequence[str]) -> list[str]:
-    """Return which of the host's roles must restart for a service, in order."""
+    """Return the configured services that must restart when ``service`` is added, in restart order."""
     return [name for kind in SERVICES[service].dependents for name in configured if name.partition("-")[0] == kind]
 
 
 def is_host_running() -> bool:
-    """Return whether systemd runs the roles of this host at present."""
+    """Return whether systemd is currently running the services of this host."""
     return units.run("systemctl", "show", "--property=ActiveState", "--value", units.TARGET).strip() == "active"
 
 
 def require_ready(dependents: Sequence[str]) -> None:
-    """Raise ForbiddenError unless these roles are ready, so that no restart stops the last module that works."""
+    """Raise ForbiddenError unless these services are ready, so that no restart stops the last working module."""
     for role in dependents:
         health = _read_health(role)
         if not health.ready:
@@ -38,7 +38,7 @@ def require_ready(dependents: Sequence[str]) -> None:
 
 
 def start_service(service: str, dependents: Sequence[str]) -> None:
-    """Restart the dependent roles one after another, and then start the service; raises OperatorError."""
+    """Restart the dependent services one at a time, then start the new service; raises OperatorError."""
     for role in dependents:
         _restart(role, must_be_ready=True)
     _restart(service, must_be_ready=False)  # it may wait for the quorum's approval

@@ -48,7 +48,7 @@ from keystead.transport.unix import UnixNetwork, all_numbered, numbered, socket_
 _UNKNOWN: Final = "unknown"
 _DAY: Final = 86_400
 _SOON: Final = 14 * _DAY
-"""Seconds before its end from which a certificate is a warning, as in the rules for Prometheus."""
+"""Warn this long before a certificate expires, as the Prometheus rules do."""
 
 
 class DomainReport(msgspec.Struct, frozen=True):
@@ -81,43 +81,45 @@ class BackupReport(msgspec.Struct, frozen=True):
     """The last backup in the JSON output."""
 
     taken: int
-    """Milliseconds since the Unix epoch."""
+    """Time of the backup, in milliseconds since the Unix epoch."""
     restorable: bool | None
-    """Whether the domain still has the domain keys that it needs; None if these are unknown."""
+    """Whether the domain still has the domain keys that the backup needs; None if those are unknown."""
 
 
 class ServiceStatus(msgspec.Struct, frozen=True):
-    """The JSON output."""
+    """The JSON output of ``keystead status``."""
 
     healthy: bool
     endpoint: str
     region: str
     further_regions: list[str]
-    """Each region has a status of its own, in its own directory."""
+    """The other regions. Each has its own status, in its own directory."""
     isolation: str
     domain: DomainReport | None
     modules: list[ModuleReport]
     keys: int | None
     problems: list[Problem]
     warnings: list[str]
-    """Risks of the present state, clocks that differ, older users in the database, an unfinished upgrade, and an
-    identity service that does not work."""
+    """Risks that do not yet prevent the use of keys, such as clock skew or an unfinished upgrade.
+
+    They include a rolled-back identity store and a failing identity service.
+    """
     identity: str = ""
     """URL of the identity service; empty if there is none."""
     hosts: list[HostReport] = []
     database: str = ""
-    """Empty for the SQLite file of this host."""
+    """The PostgreSQL database; empty for this host's SQLite file."""
     backup: BackupReport | None = None
     database_servers: list[ServerReport] = []
-    """Those of a database that the hosts run themselves."""
+    """The servers of the built-in PostgreSQL cluster, if the hosts use it."""
     continuous_backup: continuous_status.ContinuousBackupReport | None = None
-    """None if this host has none, or if its coordinator does not answer."""
+    """None if this host has no continuous backup, or if its coordinator does not respond."""
 
 
 def show_status(data: Path, *, as_json: bool) -> int:
-    """Print the status of the service on a data directory; return DONE if keys can be used, else UNREACHABLE.
+    """Print the status of the installation in a data directory; return DONE if keys are usable, else UNREACHABLE.
 
-    Raises OperatorError if no service was ever started there.
+    Raises OperatorError if Keystead has never been started there.
     """
     report = asyncio.run(_report(data))
     if as_json:
@@ -198,7 +200,7 @@ async def _rotation() -> RotationStatus | None:
 
 
 def _find_running(domain: Status | None, hosts: list[HostReport], host: str, port: int) -> set[str]:
-    """Return the processes that accept connections although they have not answered."""
+    """Return the processes that accept connections but have not responded."""
     if domain is None:
         return {next_steps.SERVICE} if role_status.is_service_running(host, port) else set()
     silent = [module.name for module in domain.modules if not module.reachable]
@@ -206,13 +208,16 @@ def _find_running(domain: Status | None, hosts: list[HostReport], host: str, por
 
 
 async def _keys(data: Path) -> tuple[int, list[Problem], BackupReport | None]:
-    """Return the number of keys, why some cannot be used, and the last backup; raises RepositoryError."""
+    """Return the number of keys, the problems that make keys unusable, and the last backup.
+
+    Raises RepositoryError.
+    """
     async with opened(data_directory.repository_of(Path())) as database:
         count, homes = await SqlKeyReader(database).count(), await homes_of_heads(database)
         taken, losses = await last_backup(database), await find_loss_problems(database, data)
     try:
         state = read_domain(DomainSource(data=Path())).state
-    except OperatorError:  # which is among the warnings
+    except OperatorError:  # reported among the warnings
         return count, losses, None
     closed = [*losses, *(Problem(*one) for one in closed_keys(homes, state))]
     if taken is None:
@@ -222,7 +227,7 @@ async def _keys(data: Path) -> tuple[int, list[Problem], BackupReport | None]:
 
 
 async def _hosts() -> list[HostReport]:
-    """Return the other hosts of the domain, and whether the link of this one is connected with them."""
+    """Return the other hosts of the domain, and whether this host's link is connected to each."""
     reports = await read_reports(UnixNetwork(), {roles.LINK: _monitoring_address(roles.LINK)})
     found = reports[roles.LINK]
     samples = () if found is None else found.samples
@@ -230,7 +235,7 @@ async def _hosts() -> list[HostReport]:
 
 
 async def _servers(repository: str) -> tuple[list[ServerReport], list[Problem]]:
-    """Return the servers of the database and their problems, if the hosts run it themselves."""
+    """Return the servers of the built-in PostgreSQL cluster and their problems, if the hosts use it."""
     if not own_database.is_own(repository):
         return [], []
     (agent,) = (await read_reports(UnixNetwork(), {roles.DATABASE: _monitoring_address(roles.DATABASE)})).values()
@@ -243,7 +248,7 @@ async def _read_continuous_backup() -> continuous_status.ContinuousBackupReport 
 
 
 def backup_warnings(backup: BackupReport | None, data: Path) -> list[str]:
-    """Return a warning if the last backup could not be restored any more."""
+    """Return a warning if the last backup can no longer be restored."""
     if backup is None or backup.restorable is not False:
         return []
     again = command("backup", "--to", "keystead.backup", data=data)
@@ -251,7 +256,7 @@ def backup_warnings(backup: BackupReport | None, data: Path) -> list[str]:
 
 
 async def _reported_warnings() -> list[str]:
-    """Return warnings of what roles report, each once."""
+    """Return the warnings that follow from the services' monitoring reports, without duplicates."""
     found: list[str] = []
     now = HostClock().now() / 1000
     for role, judge in (
@@ -260,7 +265,7 @@ async def _reported_warnings() -> list[str]:
     ):
         addresses = all_numbered(_monitoring_address(role))
         reports = await read_reports(UnixNetwork(), {numbered(role, n): one for n, one in enumerate(addresses, 1)})
-        for report in filter(None, reports.values()):  # None also if this user may not ask
+        for report in filter(None, reports.values()):  # also None if this user may not connect
             found += judge(report)
         if any(reports.values()):
             found += process_warnings(reports)
@@ -274,7 +279,7 @@ def _front_end_warnings(report: Report, now: float) -> list[str]:
 
 
 def module_warnings(front_ends: int, modules: int) -> list[str]:
-    """Return a warning if the modules of a host are fewer than its front ends, each of which keeps one busy."""
+    """Return a warning if a host has fewer modules than front ends, each of which can keep one module busy."""
     if front_ends <= max(modules, 1):
         return []
     what = f"this host has cores for {front_ends} security modules and has {modules}, which limits its speed"
@@ -282,15 +287,15 @@ def module_warnings(front_ends: int, modules: int) -> list[str]:
 
 
 def process_warnings(reports: Mapping[str, Report | None]) -> list[str]:
-    """Return a warning for each of several processes of a role that leaves its work to the others."""
-    if len(reports) == 1:  # whatever is wrong with it is among the problems
+    """Return a warning for each process of a multi-process service that is not doing its share of the work."""
+    if len(reports) == 1:  # a single process's failure is reported among the problems
         return []
     wrong = {name: "does not answer" if one is None else one.problem for name, one in reports.items()}
     return [f"{name} leaves its work to others: {problem}" for name, problem in wrong.items() if problem]
 
 
 def _monitoring_address(role: str) -> str:
-    """Return where a role reports. A service manager runs roles elsewhere, and the data directory has links there."""
+    """Return a service's monitoring address. In production, the data directory has links to the real sockets."""
     coordinator = socket_path(roles.address(roles.COORDINATOR))
     if coordinator.is_symlink():
         return f"unix:{coordinator.readlink().parent.parent / role / 'monitoring'}"
@@ -313,7 +318,7 @@ def clock_warnings(front_end: Report) -> list[str]:
 
 
 def certificate_warnings(front_end: Report, now: float) -> list[str]:
-    """Return a warning for each host with a certificate for clients that ends within two weeks."""
+    """Return a warning for each host whose TLS certificate expires within two weeks."""
     names = {metrics.CERTIFICATE_EXPIRES.name: "this host", metrics.HOST_CERTIFICATE_EXPIRES.name: "{}"}
     left = {names[one.metric].format(*one.labels): one.value - now for one in front_end.samples if one.metric in names}
     return [
@@ -331,7 +336,7 @@ def host_warnings(front_end: Report) -> list[str]:
 
 
 def register_warnings(authentication: Report) -> list[str]:
-    """Return a warning if the database went back to older users, or if these have the only key of version 0.2."""
+    """Return warnings if the identity store was rolled back, lacks a key, or still has the single key of 0.2."""
     values = {one.metric: one.value for one in authentication.samples}
     found = []
     if values.get(metrics.REGISTER_WENT_BACK.name):
@@ -353,7 +358,7 @@ def register_warnings(authentication: Report) -> list[str]:
 
 
 async def upgrade_warnings() -> list[str]:
-    """Return a reminder while an upgrade is not finished; the data directory is the working directory."""
+    """Return a reminder if an upgrade is unfinished. The working directory must be the data directory."""
     try:
         levels = await format_levels(UnixNetwork(), roles.address(roles.COORDINATOR))
     except (PeerUnavailable, Refusal):
@@ -364,7 +369,7 @@ async def upgrade_warnings() -> list[str]:
 
 
 async def _identity_warnings(endpoint: Endpoint, data: Path) -> list[str]:
-    """Return why the identity service does not work, if there is one."""
+    """Return warnings about the identity service, if the host has one."""
     if not endpoint.identity:
         return []
     url = urlsplit(endpoint.identity)
@@ -419,7 +424,7 @@ def _print(report: ServiceStatus, data: Path) -> None:
     continuous = continuous_status.describe_continuous_backup(report.continuous_backup)
     console.print(f"backup     {_UNKNOWN if report.keys is None else _backup(report.backup)}{continuous}")
     if report.domain is None:
-        console.print("domain     unknown: the coordinator does not answer")
+        console.print("domain     unknown: the coordinator does not respond")
         _print_advice(report)
         return
     going_on = f", installing {report.domain.installing} ({report.domain.stage})" if report.domain.installing else ""

@@ -1,4 +1,4 @@
-"""``keystead up`` and ``keystead env``: runs the whole service on this host, and points AWS clients at it."""
+"""``keystead up`` runs all of Keystead on this host, and ``keystead env`` points AWS clients at it."""
 
 import os
 import re
@@ -22,11 +22,11 @@ from keystead.persistence.engine import display_name, is_url
 SUPERVISE: Final = "supervise"
 _HOST: Final = re.compile(r"[A-Za-z0-9.-]+(?::[0-9]{1,5})?")
 _ENDING: Final = 10.0
-"""Seconds in which the roles of a killed ``keystead up`` end, which still hold its ports."""
+"""How long to wait for the processes of a killed ``keystead up`` to exit and release its ports."""
 
 
 class UpOptions(Settings, frozen=True, kw_only=True):
-    """Options of ``keystead up``; None stands for what the first start decided, or the default."""
+    """The options of ``keystead up``. None means the value from the first start, or else the default."""
 
     data: Path
     regions: tuple[str, ...]
@@ -38,15 +38,15 @@ class UpOptions(Settings, frozen=True, kw_only=True):
     storage_port: int | None = None
     """None if there is no storage service."""
     weed: Path | None = None
-    """The operator's own build of SeaweedFS; None for that of the storage extra."""
+    """The operator's own build of SeaweedFS; None for the one in the storage extra."""
     identity_port: int | None = None
     """None if there is no identity service."""
     devices: tuple[Path, ...] = ()
-    """Files that name the hardware security modules of the first start."""
+    """Files that describe the hardware security modules for the first start."""
 
 
 def run_service(options: UpOptions) -> int:
-    """Run the whole service until a signal stops it."""
+    """Run all services until a signal stops them."""
     check_exposure(options.host, tls=options.tls_cert is not None)
     directory = DataDirectory(options.data.resolve())
     endpoint.require_own_roles(directory.path)
@@ -69,13 +69,13 @@ def run_service(options: UpOptions) -> int:
 
 
 def _storage(data: Path, options: UpOptions, listeners: ExitStack, patience: float) -> Storage | None:
-    """Return the ports of the storage service, if there is to be one; raises OperatorError.
+    """Return the ports of the storage service, if it is enabled; raises OperatorError.
 
-    Its listening socket stays open as long as the others. ``patience`` is for ``bind``.
+    Its listening socket is added to ``listeners``, so that it stays open as long as the others.
     """
     if options.storage_port is None:
         return None
-    from keystead.host import object_store  # noqa: PLC0415  # who has none shall not wait for it
+    from keystead.host import object_store  # noqa: PLC0415  # slow to import, and often not needed
 
     weed = object_store.choose_build(data, options.weed)
     if weed.warning:
@@ -86,7 +86,7 @@ def _storage(data: Path, options: UpOptions, listeners: ExitStack, patience: flo
 
 
 def _identity(options: UpOptions, listeners: ExitStack, patience: float) -> IdentityEndpoint | None:
-    """Return the port of the identity service, if there is to be one; as ``_storage``."""
+    """Return the port of the identity service, if it is enabled; like ``_bind_storage_ports``."""
     if options.identity_port is None:
         return None
     next_step = "choose another port with --identity-port"
@@ -154,10 +154,10 @@ def make_plan(
 
 
 def _devices(directory: DataDirectory, files: Sequence[Path]) -> tuple[role_configuration.HardwareSecurityModule, ...]:
-    """Return the hardware security modules for first starts; raises OperatorError if the existing modules have none."""
+    """Return the hardware security modules for a first start; raises OperatorError if existing modules have none."""
     if len(files) == 1:
         raise UsageError(
-            "a service has at least two modules, each with a hardware security module", "repeat --device for each"
+            "at least two security modules are needed, each with a hardware security module", "repeat --device for each"
         )
     if files and directory.installation() is not None:
         modules = [directory.path / name for name in roles.read_roster(directory.path)]
@@ -170,7 +170,7 @@ def _devices(directory: DataDirectory, files: Sequence[Path]) -> tuple[role_conf
 
 
 def check_database(url: str) -> None:
-    """Raise UsageError unless this is the URL of a PostgreSQL database, without a password."""
+    """Raise UsageError unless this is a PostgreSQL URL without a password."""
     if not is_url(url):
         raise UsageError(f"{display_name(url)} is not the URL of a database", "write postgresql://USER@HOST/DATABASE")
     parts = urlsplit(url)
@@ -182,7 +182,7 @@ def check_database(url: str) -> None:
 
 
 def _repositories(directory: DataDirectory, regions: Sequence[str], options: UpOptions) -> dict[str, str]:
-    """Return the URL of each new region's database; raises OperatorError if an option contradicts a first start."""
+    """Return the database URL of each new region; raises OperatorError if an option contradicts a first start."""
     requested = _requested_databases(options, regions[0])
     decided = {
         place.region: DataDirectory(directory.path / place.directory).installation() for place in places(regions)
@@ -196,14 +196,12 @@ def _repositories(directory: DataDirectory, regions: Sequence[str], options: UpO
     existing = [installation.repository for installation in decided.values() if installation is not None]
     used = [url for url in (*created.values(), *existing) if url is not None]
     if used and (None in created.values() or len(set(used)) < len(used)):
-        raise UsageError(
-            "one database has the keys of one region", "name one for each: repeat --database like --region"
-        )
+        raise UsageError("each region needs its own database", "give one --database for each --region")
     return {region: url for region, url in created.items() if url is not None}
 
 
 def _requested_databases(options: UpOptions, first: str) -> dict[str, str]:
-    """Return the databases that the options name, by region."""
+    """Return the database URLs from the options, by region."""
     named = tuple(dict.fromkeys(options.regions)) or (first,)
     if len(options.databases) > len(named):
         raise UsageError("there are more databases than regions", "name a --region for each --database")
@@ -213,7 +211,7 @@ def _requested_databases(options: UpOptions, first: str) -> dict[str, str]:
 
 
 def known_as(host: str, names: Sequence[str]) -> str:
-    """Return the host for the URL of the service: one that the certificate names, if there is one."""
+    """Return the host name for client URLs, preferring one of the certificate's ``names``."""
     usable = [name for name in names if not name.startswith("*")]
     if usable:
         return host if host in usable else usable[0]
@@ -225,8 +223,8 @@ def known_as(host: str, names: Sequence[str]) -> str:
 
 
 def names_in(certificate: Path) -> tuple[str, ...]:
-    """Return the names in a certificate; raises NotFoundError."""
-    from keystead.primitives.certificates import names  # noqa: PLC0415  # who has none shall not wait for it
+    """Return the host names in a certificate file; raises NotFoundError."""
+    from keystead.primitives.certificates import names  # noqa: PLC0415  # slow to import, and often not needed
 
     path = _file(certificate)
     try:
@@ -238,9 +236,9 @@ def names_in(certificate: Path) -> tuple[str, ...]:
 
 
 def _check_files(options: UpOptions) -> None:
-    """Check files that roles will read later, whose errors would only be in logs; raises OperatorError.
+    """Check the files that services read later, where errors would only reach logs; raises OperatorError.
 
-    The modules that read them are imported only if there are such files.
+    The Python modules that read these files are imported only when needed.
     """
     if options.tls_cert is not None and options.tls_key is not None:
         from keystead.host.listener import Certificate  # noqa: PLC0415
@@ -271,14 +269,14 @@ def check_identity_names(names: Sequence[str], *, has_service: bool) -> None:
 
 
 def check_issuer_hosts(hosts: Sequence[str]) -> None:
-    """Raise UsageError for a host that the fetcher could not ask."""
+    """Raise UsageError for an issuer host that is not a valid host name."""
     for host in hosts:
         if _HOST.fullmatch(host) is None:
-            raise UsageError(f"{host!r} is not the name of a host", "write it without https:// and a path")
+            raise UsageError(f"{host!r} is not a valid host name", "write it without https:// and a path")
 
 
 def check_archives(archives: Sequence[str]) -> None:
-    """Raise OperatorError for a destination of audit trails that cannot be used; warn of a missing directory."""
+    """Raise OperatorError for an unusable archive destination, and warn about a missing directory."""
     if not archives:
         return
     from keystead.bootstrap.archiver import destinations  # noqa: PLC0415
@@ -290,9 +288,9 @@ def check_archives(archives: Sequence[str]) -> None:
 
 
 def check_modules(plan: Plan) -> None:
-    """Raise NotFoundError if no module of a region has a root slot, which it needs to open its own file.
+    """Raise NotFoundError if no module of a region has the root slot that it needs to open its own file.
 
-    After a restore, root secrets that were only in memory are lost.
+    This happens after a restore, because root secrets that were only in memory are lost.
     """
     for place in plan.places:
         directory = DataDirectory(Path(plan.data) / place.directory)
@@ -310,7 +308,7 @@ def check_modules(plan: Plan) -> None:
 
 
 def choose(name: str, requested: str | None, decided: str | None, default: str) -> str:
-    """Return what the first start decided, or else the option or the default; raises ForbiddenError if they differ."""
+    """Return the value from the first start, or else the option or default; raises ForbiddenError on a conflict."""
     if decided is None:
         return requested or default
     if requested not in (None, decided):
@@ -322,7 +320,7 @@ def choose(name: str, requested: str | None, decided: str | None, default: str) 
 
 
 def _destination(place: str) -> str:
-    """Return a URL, or the absolute path of a directory."""
+    """Return a URL unchanged, or the absolute path of a directory."""
     return place if "://" in place else str(Path(place).absolute())
 
 

@@ -24,7 +24,7 @@ from keystead.transport.coordinator_client import format_levels
 from keystead.transport.unix import UnixNetwork
 
 _PUBLISHED_WITHIN: Final = 5.0
-"""Seconds. The coordinator writes the level into the domain's directory once a second."""
+"""The coordinator writes the level to the domain's directory once a second."""
 _PAUSE: Final = 0.05
 
 
@@ -33,11 +33,11 @@ class ProcessReport(msgspec.Struct, frozen=True):
 
     name: str
     level: int
-    """The newest format level that it reads; 0 if it does not answer."""
+    """The newest format level that the process can read; 0 if it does not respond."""
 
 
 class UpgradeReport(msgspec.Struct, frozen=True):
-    """``keystead upgrade status --json``."""
+    """The JSON output of ``keystead upgrade status``."""
 
     level: int
     newest: int
@@ -45,11 +45,11 @@ class UpgradeReport(msgspec.Struct, frozen=True):
     oldest_version: str
     """The oldest version that can be started on this data."""
     processes: list[ProcessReport]
-    """Modules, and services with a session. Key store services have none."""
+    """The modules, and the services that have a session with one. Key store services have no session."""
 
 
 def show_upgrade(data: Path, *, as_json: bool) -> int:
-    """Print how far the upgrade is; return WAITING until it is finished."""
+    """Print the progress of the upgrade; return WAITING until it is finished."""
     enter(data.resolve())
     report = _report(_ask())
     _print(report, data, as_json=as_json)
@@ -57,7 +57,7 @@ def show_upgrade(data: Path, *, as_json: bool) -> int:
 
 
 def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
-    """Tell what the way back costs from now on, and raise the level if the operator agrees; raises OperatorError."""
+    """Warn that a rollback will need a backup, and raise the level if the operator confirms; raises OperatorError."""
     enter(data.resolve())
     report = _report(_ask())
     if not report.finished:
@@ -71,14 +71,14 @@ def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
 
 
 def _wait_until_published(level: int) -> None:
-    """Return when the next command on this host sees the level. It is in force even if that takes too long."""
+    """Wait until later commands on this host can see the level. It is in force even if the wait times out."""
     limit = time.monotonic() + _PUBLISHED_WITHIN
     while format_level(HostDisk(DOMAIN)) < level and time.monotonic() < limit:
         time.sleep(_PAUSE)
 
 
 def _close_way_back(level: int) -> None:
-    """Have ``keystead up`` of older versions refuse the data directory, which is the working directory."""
+    """Make ``keystead up`` of older versions reject the data directory, which is the working directory."""
     directory = DataDirectory(Path())
     installation = directory.installation()
     if installation is not None and installation.format_level < level and is_of_up(directory.path):
@@ -86,9 +86,9 @@ def _close_way_back(level: int) -> None:
 
 
 def undo_upgrade(data: Path, *, as_json: bool) -> int:
-    """Give the database the schema of the older version; raises OperatorError.
+    """Revert the database to the older version's schema; raises OperatorError.
 
-    Only a coordinator of this version uses what is removed, so none may run.
+    Only a coordinator of this version uses the parts that are removed, so none may be running.
     """
     enter(data.resolve())
     if _coordinator_is_new():
@@ -102,17 +102,17 @@ def undo_upgrade(data: Path, *, as_json: bool) -> int:
     if not done:
         raise errors.ForbiddenError(
             "this version has added nothing that could be removed",
-            "after a finished upgrade, only a backup leads back: see docs/how-to/upgrade.md",
+            "after a finished upgrade, a rollback needs a backup: see docs/how-to/upgrade.md",
         )
     if as_json:
         show_json({"undone": True})
     else:
-        show("the database is as the older version made it; next: start that version")
+        show("the database has the older version's schema again; next: start that version")
     return Exit.DONE
 
 
 def _coordinator_is_new() -> bool:
-    """Whether a coordinator that reads the newest format level answers. Version 0.1.0 closes the connection."""
+    """Return whether a coordinator that reads the newest format level responds. Version 0.1.0 just disconnects."""
     try:
         return asyncio.run(format_levels(UnixNetwork(), address(COORDINATOR))).newest >= NEWEST
     except errors.PeerUnavailable:
@@ -133,7 +133,7 @@ def _ask(raise_to: int | None = None) -> FormatLevelStatus:
 
 
 def _report(found: FormatLevelStatus) -> UpgradeReport:
-    newest = max(found.newest, NEWEST)  # the coordinator that leads may be older than this command
+    newest = max(found.newest, NEWEST)  # the leading coordinator may be older than this command
     return UpgradeReport(
         level=found.level,
         newest=newest,
@@ -144,10 +144,10 @@ def _report(found: FormatLevelStatus) -> UpgradeReport:
 
 
 def _confirm(report: UpgradeReport, data: Path) -> None:
-    """Have a person agree; raises OperatorError if nobody does."""
+    """Ask the operator to confirm; raises OperatorError without a confirmation."""
     cost = (
-        f"Version {report.oldest_version} cannot be started on this data any more afterwards. The only way back is a "
-        "backup, and everything since it is lost."
+        f"Version {report.oldest_version} will no longer start on this data. The only way to roll back is to restore a "
+        "backup, which loses all later changes."
     )
     if confirm(f"{cost} Finish the upgrade?"):
         return
@@ -176,7 +176,7 @@ def _print(report: UpgradeReport, data: Path, *, as_json: bool) -> None:
         console.print(
             f"next: start in this version: {', '.join(behind)}"
             if behind
-            else f"next, once the way back is not needed any more: {command('upgrade', 'finish', data=data)}",
+            else f"next, once you no longer need to roll back: {command('upgrade', 'finish', data=data)}",
         )
     for region in DataDirectory(Path()).further_regions():
         console.print(f"and {region}: {command('upgrade', 'status', data=data / REGIONS / region)}")

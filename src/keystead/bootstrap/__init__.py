@@ -1,7 +1,6 @@
-"""One recipe for each process: it constructs the parts of the process from its configuration, and runs them.
+"""The entry point of each service: builds the process's components from its configuration, and runs them.
 
-Recipes share ``configured``, which reads
-identities and domains. ``supervisor`` is what ``keystead up`` runs.
+``runtime`` has the code that entry points share. ``supervisor`` is what ``keystead up`` runs.
 """
 
 from enum import StrEnum
@@ -9,7 +8,7 @@ from typing import Self
 
 
 class RoleName(StrEnum):
-    """What operators call a process, as in ``keystead serve ROLE``. Its recipe has the name of the service.
+    """The name of a service, as in ``keystead serve NAME``, with the module that has its entry point.
 
     The names repeat those in the table of services, so that a security module does not have to load the table.
     """
@@ -17,7 +16,7 @@ class RoleName(StrEnum):
     recipe: str
 
     def __new__(cls, name: str, recipe: str = "") -> Self:
-        """Return the role with this name, and with a recipe of another name if there is one."""
+        """Create a member. The entry point's module has the same name as the service unless one is given."""
         role = str.__new__(cls, name)
         role._value_ = name
         role.recipe = recipe or name

@@ -1,6 +1,6 @@
-"""``keystead up``, ``init`` and ``join`` make hosts; ``keystead host`` changes them, and lets them use each other.
+"""Defines ``keystead up``, ``init`` and ``join``, which set up hosts, and ``keystead host``, which changes them.
 
-So the options for all settings of a host are here.
+The options for all host settings are therefore in this module.
 """
 
 from pathlib import Path
@@ -19,13 +19,15 @@ DEFAULT_PORT: Final = 7600
 
 Root = Annotated[
     Path,
-    typer.Option(metavar="DIRECTORY", resolve_path=True, help="Root directory of the host, for instance of an image."),
+    typer.Option(metavar="DIRECTORY", resolve_path=True, help="Root directory of the host, such as that of an image."),
 ]
-LayoutOption = Annotated[Layout, typer.Option(help="What runs the roles, and so which users own the files.")]
+LayoutOption = Annotated[
+    Layout, typer.Option(help="What runs the services. This determines which users own the files.")
+]
 Strict = Annotated[
     bool, typer.Option(help="Whether modules refuse to start on a host that cannot protect their memory.")
 ]
-Listen = Annotated[str, typer.Option("--host", help="The address to listen on; beyond loopback only with TLS.")]
+Listen = Annotated[str, typer.Option("--host", help="The address to listen on. Any address but loopback requires TLS.")]
 Port = Annotated[int, typer.Option(min=1, max=65535, help="The port to listen on.")]
 TlsCert = Annotated[Path | None, typer.Option(help="Certificate chain, PEM.")]
 TlsKey = Annotated[
@@ -45,16 +47,16 @@ AuditArchives = Annotated[
         "--audit-archive",
         metavar="DIRECTORY-OR-URL",
         help="Copy the audit trails to this directory, s3://BUCKET/PREFIX or syslog+tls://HOST; may be repeated.",
-        show_default="they are only on this disk",
+        show_default="no archive",
     ),
 ]
-AuditKeep = Annotated[int, typer.Option(min=0, metavar="DAYS", help="Days after which archived parts leave this disk.")]
+AuditKeep = Annotated[int, typer.Option(min=0, metavar="DAYS", help="Days to keep archived audit files on this disk.")]
 Cores = Annotated[
     int | None,
     typer.Option(
         min=1,
         metavar="NUMBER",
-        help="Cores for which this host has front ends and authentication services, and a new one its modules.",
+        help="Cores to use. Determines the number of front ends, authentication services and, on a new host, modules.",
         show_default="all that the host or container allows",
     ),
 ]
@@ -66,7 +68,7 @@ ObjectStoreUrl = Annotated[
     typer.Option(
         "--object-store",
         metavar="URL",
-        help="Run the storage service, and have it keep objects in this S3-compatible store.",
+        help="Run the storage service, and store its objects in this S3-compatible store.",
         show_default="no storage service",
     ),
 ]
@@ -75,7 +77,7 @@ ObjectStoreCredentials = Annotated[
     typer.Option(
         metavar="FILE",
         resolve_path=True,
-        help="File with the access key id and the secret access key for that store, on a line each.",
+        help="File with two lines: the access key ID and the secret access key for the object store.",
     ),
 ]
 WithIdentity = Annotated[
@@ -84,15 +86,15 @@ WithIdentity = Annotated[
 ]
 IdentityTlsCert = Annotated[Path | None, typer.Option(help="Certificate chain of the identity service, PEM.")]
 IdentityTlsKey = Annotated[
-    Path | None, typer.Option(help="Its private key, PEM, which only the identity service's user can read.")
+    Path | None, typer.Option(help="Private key of the identity service, PEM, readable only by its user.")
 ]
 IdentityNames = Annotated[
     list[str] | None,
     typer.Option(
         "--identity-name",
         metavar="HOST:PORT",
-        help="Where clients reach the identity service, which refuses requests signed for others; may be repeated.",
-        show_default="it accepts all",
+        help="Name by which clients reach the identity service, which rejects other names; may be repeated.",
+        show_default="any name",
     ),
 ]
 Events = Annotated[bool, typer.Option("--events", help="Let accounts look up who used their keys (LookupEvents).")]
@@ -108,12 +110,12 @@ IssuerHosts = Annotated[
 ]
 Start = Annotated[bool, typer.Option("--start", help="Start the units, now and whenever the host boots.")]
 ADDRESS: Final = typer.Option(
-    metavar="HOST:PORT", help="Where the links of other hosts reach the link of this one, on port 7601."
+    metavar="HOST:PORT", help="Address at which other hosts reach this host's link, which listens on port 7601."
 )
 Address = Annotated[str, ADDRESS]
 OwnAddress = Annotated[str | None, ADDRESS]
 
-app = typer.Typer(name="host", help="Add hosts to the domain, and use more cores of this one.", no_args_is_help=True)
+app = typer.Typer(name="host", help="Add hosts to the domain, and change this host.", no_args_is_help=True)
 
 
 @app.command()
@@ -124,7 +126,7 @@ def invite(
     root: Root = Path("/"),
     as_json: AsJson = False,
 ) -> None:
-    """Write an invitation, with which keystead join makes a new host. Nothing in it is secret."""
+    """Write an invitation file for keystead join on a new host. It contains no secrets."""
     from keystead.admin.hosts import invite
 
     raise typer.Exit(invite(root, address, invitation, as_json=as_json))
@@ -138,7 +140,7 @@ def accept(
     fingerprint: Fingerprint = None,
     as_json: AsJson = False,
 ) -> None:
-    """Let this host use the services of a new one, once a quorum has approved it."""
+    """Let this host use the services of a new host, once a quorum has approved it."""
     from keystead.admin.hosts import accept
 
     raise typer.Exit(accept(root, application, fingerprint, as_json=as_json))
@@ -151,7 +153,7 @@ def password(
     root: Root = Path("/"),
     as_json: AsJson = False,
 ) -> None:
-    """Give the database's new password to the roles of this host, once the database accepts it."""
+    """Update the database password of this host's services, after checking that the database accepts it."""
     from keystead.admin.database_password import replace_password
 
     raise typer.Exit(replace_password(root, file, as_json=as_json))
@@ -166,7 +168,7 @@ def cores(
     root: Root = Path("/"),
     as_json: AsJson = False,
 ) -> None:
-    """Have front ends and authentication services for more or fewer cores, from their next start."""
+    """Set the number of cores for front ends and authentication services. Takes effect when they restart."""
     from keystead.admin.host_cores import use_cores
 
     raise typer.Exit(use_cores(root, number or ALL, as_json=as_json))
@@ -177,7 +179,7 @@ def up(  # noqa: PLR0913, options of a command
     data: NewData = DEFAULT_DATA,
     host: Listen = "127.0.0.1",
     port: Annotated[
-        int, typer.Option(min=0, max=65535, help="The port to listen on; 0 takes a free one.")
+        int, typer.Option(min=0, max=65535, help="The port to listen on; 0 picks a free port.")
     ] = DEFAULT_PORT,
     region: Annotated[
         list[str] | None,
@@ -243,7 +245,7 @@ def up(  # noqa: PLR0913, options of a command
         typer.Option("--storage", help="Also run the storage service, an S3 endpoint that encrypts what it stores."),
     ] = False,
     storage_port: Annotated[
-        int, typer.Option(min=0, max=65535, help="The port of the storage service; 0 takes a free one.")
+        int, typer.Option(min=0, max=65535, help="The port of the storage service; 0 picks a free port.")
     ] = STORAGE_PORT,
     weed: Annotated[
         Path | None,
@@ -259,14 +261,14 @@ def up(  # noqa: PLR0913, options of a command
         typer.Option("--identity", help="Also run the identity service, the endpoint of AWS STS and AWS IAM."),
     ] = False,
     identity_port: Annotated[
-        int, typer.Option(min=0, max=65535, help="The port of the identity service; 0 takes a free one.")
+        int, typer.Option(min=0, max=65535, help="The port of the identity service; 0 picks a free port.")
     ] = IDENTITY_PORT,
     identity_name: IdentityNames = None,
     issuer_host: IssuerHosts = None,
     device: Devices = None,
     cores: Cores = None,
 ) -> None:
-    """Run the whole service on this host, with as many processes as its cores need."""
+    """Run all of Keystead on this host, with as many processes as its cores can use."""
     from keystead.admin.up import UpOptions, run_service
 
     chosen = UpOptions(
@@ -304,19 +306,21 @@ def init(  # noqa: PLR0913, options of a command
         typer.Option(
             metavar="FILE",
             help="Key of the operator who governs the domain; created if it does not exist. Keep it on another host. "
-            "Repeat it if several people govern: each has the name of the file.",
+            "Repeat the option for several operators: each is named after the key file.",
         ),
     ],
     quorum: Annotated[
         int | None,
         typer.Option(
-            min=1, metavar="NUMBER", help="How many of them must sign a change.", show_default="more than half"
+            min=1, metavar="NUMBER", help="Number of operators who must sign a change.", show_default="more than half"
         ),
     ] = None,
     layout: LayoutOption = Layout.SYSTEMD,
     root: Root = Path("/"),
     region: Annotated[str | None, typer.Option(help="Region of the keys.", show_default="us-east-1")] = None,
-    account_id: Annotated[str | None, typer.Option(help="First account.", show_default="000000000000")] = None,
+    account_id: Annotated[
+        str | None, typer.Option(help="ID of the first account.", show_default="000000000000")
+    ] = None,
     name: Annotated[
         str,
         typer.Option(help="Name of this host in the domain, if others are to join it.", show_default="no other hosts"),
@@ -324,7 +328,7 @@ def init(  # noqa: PLR0913, options of a command
     address: OwnAddress = None,
     modules: Annotated[
         int | None,
-        typer.Option(min=2, max=64, help="Number of security modules.", show_default="one for two cores, at least 2"),
+        typer.Option(min=2, max=64, help="Number of security modules.", show_default="one per two cores, at least 2"),
     ] = None,
     device: Devices = None,
     cores: Cores = None,
@@ -364,14 +368,14 @@ def init(  # noqa: PLR0913, options of a command
         Path | None,
         typer.Option(
             metavar="FILE",
-            help="Write the root user's access key to this file, as AWS clients read it.",
+            help="Write the root user's access key to this file, as an AWS credentials file.",
             show_default="print it",
         ),
     ] = None,
     start: Start = False,
     as_json: AsJson = False,
 ) -> None:
-    """Make the files of the first host in production, where each role has a user of its own."""
+    """Set up the first production host, on which each service runs as its own user."""
     from keystead.admin import production_storage
     from keystead.admin.host_options import HostOptions
     from keystead.admin.init import initialize
@@ -419,7 +423,7 @@ def join(  # noqa: PLR0913, options of a command
     layout: LayoutOption = Layout.SYSTEMD,
     root: Root = Path("/"),
     modules: Annotated[
-        int | None, typer.Option(min=1, max=64, help="Number of security modules.", show_default="one for two cores")
+        int | None, typer.Option(min=1, max=64, help="Number of security modules.", show_default="one per two cores")
     ] = None,
     device: Devices = None,
     cores: Cores = None,
@@ -444,7 +448,7 @@ def join(  # noqa: PLR0913, options of a command
         typer.Option(
             metavar="URL",
             help="The domain's PostgreSQL database, as this host reaches it.",
-            show_default="that of the invitation",
+            show_default="the one in the invitation",
         ),
     ] = None,
     database_password_file: PasswordFile = None,
@@ -452,7 +456,7 @@ def join(  # noqa: PLR0913, options of a command
     start: Start = False,
     as_json: AsJson = False,
 ) -> None:
-    """Make the files of a further host, and its application to the domain."""
+    """Set up an additional host, and write its application to join the domain."""
     from keystead.admin import production_storage
     from keystead.admin.host_options import HostOptions
     from keystead.admin.hosts import join, read_invitation

@@ -1,1 +1,1 @@
-"""One host's installation: its data directory, the configuration of its roles, its clock, disk and terminal."""
+"""The installation on one host: its data directory, the configuration of its services, its clock, disk and terminal."""

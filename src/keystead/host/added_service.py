@@ -1,7 +1,7 @@
-"""Decides how the configuration of a production host changes when it gets another service.
+"""Computes how the configuration of a production host changes when a service is added.
 
-``production.configurations`` knows how roles are connected. What it generates differently with the service goes into
-the files that the host has, so the result is that of ``keystead init`` with the service, plus the operator's edits.
+The configurations are generated with and without the new service, and the difference is merged into the existing files.
+The result equals that of ``keystead init`` with the service, plus the operator's edits.
 """
 
 from collections.abc import Mapping
@@ -17,7 +17,7 @@ from keystead.host.configuration import Configuration
 def configure_service(
     role: str, current: Mapping[str, msgspec.Struct], without: production.Choices, with_service: production.Choices
 ) -> dict[str, msgspec.Struct]:
-    """Return the configuration of a new service, and those of the roles that change for it, by role."""
+    """Return the configuration of a new service, and of each existing service that changes, by name."""
     before, after = production.configurations(without), production.configurations(with_service)
     changed = {
         name: _merge(current[name], before[name], after[name]) for name in before if name in current and name != role
@@ -30,7 +30,7 @@ def configure_service(
 
 
 def _merge(current: Configuration, before: msgspec.Struct, after: msgspec.Struct) -> Configuration:
-    """Return a configuration with the difference between two generated ones. What the operator has set stays."""
+    """Apply the difference between two generated configurations to the current one, keeping the operator's edits."""
     merged: dict[str, Any] = {}
     for name in current.__struct_fields__:
         value, old, new = getattr(current, name), getattr(before, name), getattr(after, name)

@@ -1,4 +1,4 @@
-"""Reads and writes the TOML configuration of a process; unknown fields and wrong types are refused."""
+"""Reads and writes the TOML configuration of a process. Unknown fields and wrong types are rejected."""
 
 import re
 import tomllib
@@ -13,15 +13,12 @@ from keystead.errors import FormatError, NotFoundError, OperatorError
 
 _PLACE: Final = re.compile(r"at line (\d+), column (\d+)")
 _BARE: Final = re.compile(r"[A-Za-z0-9_-]+")
-"""Names that TOML takes without quotes."""
+"""Keys that TOML allows without quotes."""
 Configuration = TypeVar("Configuration", bound=msgspec.Struct)
 
 
 def load(path: Path, kind: type[Configuration]) -> Configuration:
-    """Return the configuration in a file.
-
-    Raises OperatorError with the file and the field.
-    """
+    """Read a configuration file; raises OperatorError naming the file and the invalid field."""
     try:
         with path.open("rb") as file:
             content = file.read()
@@ -33,7 +30,7 @@ def load(path: Path, kind: type[Configuration]) -> Configuration:
 
 
 def decode(encoded: bytes, path: Path, kind: type[Configuration]) -> Configuration:
-    """Return the configuration that was read from a file; raises OperatorError like ``load``."""
+    """Parse the content of a configuration file; raises OperatorError like ``load``."""
     try:
         content = _toml(encoded)
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
@@ -67,7 +64,7 @@ def _named(text: str, error: tomllib.TOMLDecodeError) -> str:
 
 
 def dump(configuration: msgspec.Struct) -> str:
-    """Return the TOML text of a configuration, as ``load`` reads it, without the fields that have their default."""
+    """Serialize a configuration as TOML, omitting fields that have their default value."""
     lines, tables = [], []
     for name, value in _chosen(configuration).items():
         if isinstance(value, dict) and value:
@@ -80,7 +77,6 @@ def dump(configuration: msgspec.Struct) -> str:
 
 
 def _chosen(configuration: msgspec.Struct) -> dict[str, object]:
-    """Return the fields that do not have their default."""
     found = {}
     for field in msgspec.structs.fields(configuration):
         value = getattr(configuration, field.name)
@@ -104,5 +100,5 @@ def _literal(value: object) -> str:
         return f"[{', '.join(_literal(item) for item in value)}]"
     if value == inf:
         return "inf"
-    # JSON strings, numbers and booleans are valid TOML, but for one control character that JSON does not escape.
+    # JSON strings, numbers and booleans are valid TOML, except for one control character that JSON does not escape.
     return msgspec.json.encode(value).decode().replace("\x7f", "\\u007f")

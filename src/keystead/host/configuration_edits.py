@@ -1,4 +1,4 @@
-"""Changes single fields in the text of a role's configuration, so that people's comments and layout stay."""
+"""Edits single fields in the text of a configuration file, preserving the operator's comments and layout."""
 
 import re
 from collections.abc import Iterator
@@ -14,10 +14,10 @@ _TABLE_HEADER: Final = re.compile(r"^[ \t]*\[", re.MULTILINE)
 
 
 def edit_text(text: str, before: msgspec.Struct, after: msgspec.Struct) -> str | None:
-    """Return the text of ``before``, edited so that it reads as ``after``.
+    """Edit the TOML text of ``before`` so that it parses as ``after``.
 
     Returns None for a layout that line edits cannot handle, such as an inline table. The result is parsed again to
-    find that out, so it is never wrong.
+    detect this, so it is never wrong.
     """
     for header, name, value in _list_changes(before, after):
         text = _set_field(text, header, name, value)

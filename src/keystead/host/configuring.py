@@ -1,7 +1,7 @@
 """The table of services, the settings of a host, and the configuration that each service gets from those settings.
 
 ``SERVICES``, at the end, has one row for each service. Every layout (``keystead up``, systemd, containers, Kubernetes)
-reads it, and so do ``keystead status`` and ``keystead host add-service``. The layouts differ in their ``Paths``.
+reads it, and so do ``keystead status`` and ``keystead host add-service``. The layouts differ in their ``LayoutPaths``.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -17,10 +17,10 @@ from keystead.host.role_configuration import AUDIT_KEEP
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
-    """What the roles' configurations depend on, beside its domains, modules and paths.
+    """The settings from which the services' configurations are built, besides domains, modules and paths.
 
-    Commands, the plan of ``keystead up`` and the description of a production host extend it, so that a new setting is
-    declared once. Where a command has no option for a setting, it keeps its default.
+    Command options, the plan of ``keystead up`` and ``ProductionSettings`` extend this class, so that each setting is
+    declared once. A setting keeps its default if a command has no option for it.
     """
 
     host: str = "127.0.0.1"
@@ -28,27 +28,27 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     port: int = 7600
     """Port to listen on."""
     cores: int = ALL
-    """Cores that the roles of the host use together."""
+    """Number of cores that the host's services use together."""
     tls_cert: Path | None = None
     """Certificate chain, PEM."""
     tls_key: Path | None = None
     """Private key of the certificate, PEM."""
     request_quotas: tuple[str, ...] = ()
-    """Each ``NAME=RATE``."""
+    """Request quotas, each written as ``NAME=RATE``."""
     most_keys: int = MOST_KEYS
-    """Maximum number of keys of an account."""
+    """Maximum number of keys per account."""
     attestation_roots: tuple[Path, ...] = ()
     """PEM files with the root certificates of attestation documents."""
     key_stores: Path | None = None
-    """TOML file with the backings of custom key stores; None if there are none."""
+    """TOML file with the backends of custom key stores; None if there are none."""
     audit_archives: tuple[str, ...] = ()
     """Directories and URLs that the audit trails are copied to; without any, the host has no archiver."""
     audit_keep: int = AUDIT_KEEP
-    """Days that archived parts stay on this disk."""
+    """Days for which archived audit files stay on this disk."""
     events: bool = False
     """Whether accounts can look up who used their keys."""
     identity_names: tuple[str, ...] = ()
-    """Each ``HOST`` or ``HOST:PORT`` at which clients reach the identity service; without any, it accepts all."""
+    """Each ``HOST`` or ``HOST:PORT`` that clients use for the identity service; if empty, any name is accepted."""
     issuer_hosts: tuple[str, ...] = ()
     """Hosts from which the keys of identity providers are fetched; without any, the host has no fetcher."""
     strict: bool = True
@@ -56,30 +56,30 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     name: str = ""
     """Name of the host in the domain, if others are to join it."""
     address: str = ""
-    """``HOST:PORT`` at which other hosts reach its link; empty if it does not tell them."""
+    """``HOST:PORT`` at which other hosts reach this host's link; empty if the link does not announce it."""
 
     def settings(self) -> dict[str, Any]:
-        """Return the settings alone, by name."""
+        """Return the fields of this base class, without those of subclasses, by name."""
         return {name: getattr(self, name) for name in Settings.__struct_fields__}
 
 
 class Paths(msgspec.Struct, frozen=True, kw_only=True):
-    """Where the roles of a host have their files and sockets, and who owns them."""
+    """The locations of the services' files and sockets in one layout, and whether they have separate users."""
 
     state: Path
-    """Folder with a directory for each role."""
+    """Directory with a subdirectory for each service."""
     domain: Path
-    """Folder of the domain's documents."""
+    """Directory of the domain's documents."""
     address: Callable[[str], str]
-    """Returns the address of a role's socket."""
+    """Returns the address of a service's socket."""
     monitoring_address: Callable[[str], str]
-    """Returns the address at which a role reports health and metrics."""
+    """Returns the address at which a service reports health and metrics."""
     keeper: Callable[[str], Path]
-    """Returns the socket at which a module keeps root secrets of others; ``module-*`` gives the pattern of all."""
+    """Returns the socket at which a module holds other modules' root secrets; ``module-*`` gives a glob pattern."""
     trail: Callable[[str], Path]
-    """Returns the socket at which a role offers its audit trail."""
+    """Returns the socket at which a service offers its audit trail."""
     trails: Path
-    """Pattern of all of these."""
+    """Glob pattern that matches the audit trail sockets of all services."""
     archiver_key: Path
     """Public key of the archiver, for the modules."""
     storage_key: Path
@@ -89,12 +89,12 @@ class Paths(msgspec.Struct, frozen=True, kw_only=True):
     partners: str = ""
     """File with the domains of other regions; empty if a host has one region."""
     is_separated: bool = False
-    """Whether each role has a user of its own, as in production: they meet in groups, and modules may be strict."""
+    """Whether each service has its own user, as in production. Sockets then admit groups, and modules may be strict."""
     hosts: str = ""
     """File with the other hosts of the domain; empty if none are joined with this one."""
 
     def operator_key(self, role: str) -> str:
-        """Return the operator key file of a role."""
+        """Return the path of a service's operator key file."""
         return str(self.state / roles.operator_key_file(role))
 
 
@@ -122,7 +122,7 @@ def module(
 
 
 def _archived(role: str, settings: Settings, paths: Paths) -> dict[str, Any]:
-    """Return how a role has its audit trail archived."""
+    """Return the configuration fields that control the archiving of a service's audit trail."""
     if not settings.audit_archives:
         return {"audit_keep": settings.audit_keep}
     trail = {"audit_listen": f"unix:{paths.trail(role)}", "archiver": str(paths.archiver_key)}
@@ -151,7 +151,7 @@ def device(
 def coordinator(
     region: role_configuration.RegionOfKeys, paths: Paths, name: str = ""
 ) -> role_configuration.CoordinatorConfiguration:
-    """Return the configuration of a region's coordinator; ``name`` is that of its host, if others may join it."""
+    """Return the configuration of a region's coordinator. ``name`` is the host's name, if others may join it."""
     return role_configuration.CoordinatorConfiguration(
         listen=paths.address(roles.COORDINATOR),
         operator_key=paths.operator_key(roles.COORDINATOR),
@@ -173,9 +173,10 @@ def authentication(
     paths: Paths,
     key_stores: Sequence[str] = (),
 ) -> role_configuration.AuthenticationConfiguration:
-    """Return the configuration of the authentication service; ``register`` is empty without a shared database.
+    """Return the configuration of the authentication service.
 
-    ``key_stores`` has the public key files of the host's key store services.
+    ``database_url`` is empty without a shared database. ``key_stores`` lists the public key files of the host's key
+    store services.
     """
     return role_configuration.AuthenticationConfiguration(
         directory=str(paths.state / roles.AUTHENTICATION),
@@ -240,7 +241,7 @@ def storage(
     known_as: str,
     listener: int | None = None,
 ) -> role_configuration.StorageConfiguration:
-    """Return the configuration of the storage service, whose port and key of the certificate ``settings`` have."""
+    """Return the configuration of the storage service. ``settings`` must have its port and TLS key."""
     return role_configuration.StorageConfiguration(
         operator_key=str(paths.storage_key),
         regions=list(regions),
@@ -263,7 +264,7 @@ def storage(
 def identity(
     settings: Settings, region: role_configuration.RegionOfDomain, paths: Paths, listener: int | None = None
 ) -> role_configuration.IdentityConfiguration:
-    """Return the configuration of the identity service, whose port and certificate ``settings`` have."""
+    """Return the configuration of the identity service. ``settings`` must have its port and certificate."""
     return role_configuration.IdentityConfiguration(
         operator_key=paths.operator_key(roles.IDENTITY),
         domain_directory=region.domain_directory,
@@ -289,9 +290,10 @@ def key_stores(
     paths: Paths,
     authentication: str,
 ) -> role_configuration.KeyStoresConfiguration:
-    """Return the configuration of a region's key store service; ``register`` is empty without a shared database.
+    """Return the configuration of a region's key store service.
 
-    ``authentication`` is the address of the authentication service, which all regions of a host share.
+    ``database_url`` is empty without a shared database. ``authentication`` is the address of the authentication
+    service, which all regions of a host share.
     """
     return role_configuration.KeyStoresConfiguration(
         directory=str(paths.state / roles.KEY_STORES),

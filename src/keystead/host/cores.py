@@ -1,6 +1,7 @@
-"""How many processor cores this process may use, and how many processes a host needs to keep them busy.
+"""Determines how many CPU cores this process may use, and how many processes a host needs to keep them busy.
 
-Control groups limit containers and services (cgroups(7)). Their quota does not show in the number of cores.
+Control groups limit containers and systemd services (cgroups(7)). Their CPU quota is not reflected in the number of
+cores that the kernel reports.
 """
 
 import os
@@ -11,43 +12,43 @@ from pathlib import Path, PurePath
 from typing import Final
 
 ALL: Final = 0
-"""Stands for all cores that the process may use."""
+"""The value of the ``cores`` setting that means all cores that the process may use."""
 FIRST_MODULES: Final = 2
-"""Security modules of a new domain at least: one alone could not be restarted without an interruption."""
+"""A new domain has at least two security modules, because a single one cannot restart without downtime."""
 _MOST_MODULES: Final = 16
-"""Changes of a domain take longer with each member, and a module takes 33 MiB."""
+"""Each member slows down changes of the domain, and each module uses 33 MiB."""
 _CORES_PER_FRONT_END: Final = 2
-"""A front end takes half of the processor time of a request, with TLS a little more."""
+"""A front end uses half of a request's CPU time, and slightly more with TLS."""
 _CORES_PER_AUTHENTICATION_SERVICE: Final = 6
 
 
 def front_ends(cores: int) -> int:
-    """Return how many front ends so many cores need."""
+    """Return the number of front ends needed for this many cores."""
     return max(1, cores // _CORES_PER_FRONT_END)
 
 
 def authentication_services(cores: int) -> int:
-    """Return how many authentication services so many cores need."""
+    """Return the number of authentication services needed for this many cores."""
     return max(1, ceil(cores / _CORES_PER_AUTHENTICATION_SERVICE))
 
 
 def modules(cores: int, least: int = FIRST_MODULES) -> int:
-    """Return how many security modules a new host has on so many cores: one for each front end."""
+    """Return the number of security modules for a new host with this many cores: one per front end."""
     return min(max(least, front_ends(cores)), _MOST_MODULES)
 
 
 def chosen(cores: int) -> int:
-    """Return the number that a setting stands for."""
+    """Return the number of cores that a ``cores`` setting means."""
     return usable() if cores == ALL else cores
 
 
 def usable(root: Path = Path("/")) -> int:
-    """Return how many cores this process may use, by its affinity and the quotas of its control groups."""
+    """Return the number of cores that this process may use, given its affinity and its cgroup quotas."""
     return max(1, int(min([len(os.sched_getaffinity(0)), *_quotas(root)])))
 
 
 def _quotas(root: Path) -> Iterator[float]:
-    """Return each quota that limits this process, in cores. Those of outer groups apply as well."""
+    """Yield each CPU quota that limits this process, in cores. Quotas of parent groups apply too."""
     with suppress(OSError, ValueError):  # a host without control groups, or of another kind
         for line in (root / "proc/self/cgroup").read_text().splitlines():
             _, controllers, path = line.split(":", 2)
@@ -58,7 +59,7 @@ def _quotas(root: Path) -> Iterator[float]:
 
 
 def _in_each(mounted: Path, path: str, read: Callable[[Path], float]) -> Iterator[float]:
-    """Return the quotas of a group and those around it, as far as this process can see them."""
+    """Yield the quotas of a control group and its parents, as far as this process can see them."""
     group = PurePath(path).relative_to("/")
     for one in (group, *group.parents):
         with suppress(OSError, ValueError):  # it has no quota; in a container, outer groups are not there
@@ -66,13 +67,13 @@ def _in_each(mounted: Path, path: str, read: Callable[[Path], float]) -> Iterato
 
 
 def _quota(group: Path) -> float:
-    """Return the quota of a group; raises ValueError if it is ``max``."""
+    """Return the quota of a cgroup v2 group; raises ValueError if it is ``max``."""
     quota, period = (group / "cpu.max").read_text().split()
     return int(quota) / int(period)
 
 
 def _quota_of_version_1(group: Path) -> float:
-    """Return the quota of a group in the first version of control groups; raises ValueError if it has none."""
+    """Return the quota of a cgroup v1 group; raises ValueError if it has none."""
     quota, period = (int((group / f"cpu.cfs_{name}_us").read_text()) for name in ("quota", "period"))
     if quota < 0:
         raise ValueError("no quota")

@@ -1,7 +1,7 @@
-"""The data directory, which holds the whole service of one host.
+"""The data directory, which holds everything that Keystead stores on one host.
 
-It is the working directory of every role, and paths in configuration files are relative to it. So it can be moved, and
-socket paths stay below the kernel's limit on their length.
+It is the working directory of every service, and paths in configuration files are relative to it. It can therefore be
+moved, and socket paths stay below the kernel's length limit.
 """
 
 import fcntl
@@ -31,18 +31,18 @@ DOMAIN: Final = Path("domain")
 REPOSITORY: Final = Path("repository.sqlite")
 CREDENTIALS: Final = Path("credentials")
 REGIONS: Final = Path("regions")
-"""Folder with a data directory for each further region; what serves all regions is in the first one alone."""
+"""Holds a data directory for each additional region. Services that all regions share live only in the first."""
 OBJECT_STORE: Final = Path("object-store")
-"""Folder of the embedded object store, in the directory of the first region."""
+"""Directory of the embedded object store, in the first region's directory."""
 OBJECT_STORE_KEY: Final = OBJECT_STORE / "access-key"
-"""File with the id of its access key and, on a second line, the secret."""
+"""File with two lines: the object store's access key ID and its secret."""
 OBJECT_STORE_READ_ONLY_KEY: Final = OBJECT_STORE / "read-only-access-key"
-"""The same for an access key that cannot change anything, for ``keystead objects decrypt``."""
+"""File in the same format with a read-only access key, for ``keystead objects decrypt``."""
 INSTALLATION: Final = Path("installation.toml")
 _LOCK: Final = "lock"
 _MODE: Final = 0o700
 _UNDER_WAY: Final = f"{INSTALLATION}.new"
-"""Present during the first start, which renames it to ``INSTALLATION`` at its end."""
+"""Exists during the first start, which finally renames it to ``INSTALLATION_FILE``."""
 _MADE_AT_FIRST_START: Final = frozenset(
     {
         str(RUN),
@@ -73,24 +73,24 @@ _MODULE: Final = re.compile(r"(module|device)-[0-9]+")
 
 
 class Installation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The choices of the first start. It is written last: if it is there, the first start is complete."""
+    """The installation record: what the first start chose. It is written last, so it marks a complete first start."""
 
     account_id: str
     region: str
     domain: str
-    """Hexadecimal id of the domain."""
+    """The domain ID in hexadecimal."""
     repository: str | None = None
     """URL of the PostgreSQL database with the repository; None for the SQLite file in the data directory."""
     format_level: int = 0
-    """The format level, noted once no older version may use the data; 0 before.
+    """The format level, recorded once no older version may use the data; 0 until then.
 
-    Versions 0.1.0 and 0.2.0 do not know this field, so their ``keystead up`` refuses the directory. Otherwise it would
-    go on without its coordinator.
+    Versions 0.1.0 and 0.2.0 do not know this field, so their ``keystead up`` rejects the directory. It would otherwise
+    keep running without its coordinator.
     """
 
 
 class Place(msgspec.Struct, frozen=True):
-    """A region and its directory; the first region is in the data directory itself."""
+    """A region and its directory. The first region uses the data directory itself."""
 
     region: str
     directory: Path
@@ -98,22 +98,22 @@ class Place(msgspec.Struct, frozen=True):
 
     @property
     def is_first(self) -> bool:
-        """Return whether this is the region of the first start."""
+        """Whether this is the region of the first start."""
         return self.directory == Path()
 
 
 def service_directory(data: Path) -> Path:
-    """Return the directory to run ``keystead up`` on, given that of the installation or of a further region."""
+    """Return the directory to run ``keystead up`` on, given that directory or an additional region's."""
     regions = data.absolute().parent
     return regions.parent if regions.name == str(REGIONS) else data
 
 
 def repository_of(data: Path) -> str:
-    """Return the repository of a data directory: a SQLite file, or the URL of a PostgreSQL database."""
+    """Return the repository of a data directory: the path of a SQLite file, or a PostgreSQL URL."""
     installation = DataDirectory(data).installation()
     if installation is None or installation.repository is None:
         return str(data / REPOSITORY)
-    # The URL is that of the authentication service, whose user in the hosts' own database reaches only the registers.
+    # The URL is the authentication service's, whose user in the built-in cluster cannot read the key tables.
     coordinator = (data / "coordinator").absolute()
     if own_database.is_own(installation.repository) and os.access(coordinator, os.R_OK):
         return own_database.with_certificate(coordinator)
@@ -121,7 +121,7 @@ def repository_of(data: Path) -> str:
 
 
 def places(regions: Sequence[str]) -> tuple[Place, ...]:
-    """Return the directories of these regions, the first of which is the one of the first start."""
+    """Return the directory of each region. The first one must be the region of the first start."""
     return tuple(Place(region, REGIONS / region if number else Path()) for number, region in enumerate(regions))
 
 
@@ -131,11 +131,12 @@ class DataDirectory(msgspec.Struct, frozen=True):
     path: Path
 
     def prepare(self) -> None:
-        """Create the directory if necessary, and make it accessible to this user alone.
+        """Create the directory if necessary, and make it accessible only to this user.
 
-        Raises ForbiddenError if it belongs to another user or has other contents, UsageError if its name is not UTF-8.
+        Raises ForbiddenError if it belongs to another user or has foreign contents, and UsageError if its path is not
+        UTF-8.
         """
-        if not _is_text(self.path):  # the plan of the supervisor names it, as JSON
+        if not _is_text(self.path):  # the path is passed to the supervisor as JSON
             raise UsageError(
                 f"the path {os.fsencode(self.path)!r} is not UTF-8", "choose another directory with --data"
             )
@@ -167,9 +168,9 @@ class DataDirectory(msgspec.Struct, frozen=True):
         return descriptor
 
     def installation(self) -> Installation | None:
-        """Return the choices of the first start; None if it is not complete.
+        """Return the installation record; None if the first start is not complete.
 
-        Raises ForbiddenError if a newer version made them.
+        Raises ForbiddenError if a newer version has used the directory.
         """
         path = self.path / INSTALLATION
         found = load(path, Installation) if path.exists() else None
@@ -178,14 +179,14 @@ class DataDirectory(msgspec.Struct, frozen=True):
         return found
 
     def further_regions(self) -> tuple[str, ...]:
-        """Return the complete further regions, sorted by name."""
+        """Return the additional regions whose first start is complete, sorted by name."""
         found = (DataDirectory(path) for path in sorted((self.path / REGIONS).glob("*")))
         return tuple(entry.path.name for entry in found if entry.installation() is not None)
 
     def check_new_regions(self, regions: Iterable[str]) -> None:
-        """Raise UsageError for a region that is not here yet, and whose name AWS SDKs take for another one.
+        """Raise UsageError for a new region whose name AWS SDKs would rewrite.
 
-        They leave out ``fips-``, so that no signature would be valid.
+        They remove ``fips-`` from the name, so no signature would be valid.
         """
         decided = self.installation()
         known = {*self.further_regions(), *([] if decided is None else [decided.region])}
@@ -194,9 +195,9 @@ class DataDirectory(msgspec.Struct, frozen=True):
                 raise UsageError(f"AWS SDKs rewrite the region {region!r}", "give a name without fips with --region")
 
     def begin(self) -> None:
-        """Record durably that a first start is in progress, and remove what an interrupted one left.
+        """Durably record that a first start is in progress, and remove the leftovers of an interrupted one.
 
-        Raises ForbiddenError if the directory has other contents.
+        Raises ForbiddenError if the directory has foreign contents.
         """
         import shutil  # noqa: PLC0415 - loads three compression libraries, which no other start needs
 
@@ -217,14 +218,14 @@ class DataDirectory(msgspec.Struct, frozen=True):
         sync_names(self.path)
 
     def replace_installation(self, installation: Installation) -> None:
-        """Record other choices, durably."""
+        """Durably replace the installation record."""
         HostDisk(self.path).write(str(INSTALLATION), dump(installation).encode())
 
     def _remainder(self) -> set[str]:
-        """Return the names of what an interrupted first start left.
+        """Return the names of the files that an interrupted first start left behind.
 
-        Nobody had credentials yet, so no key can be lost with it. Raises ForbiddenError if the directory has other
-        contents, such as keys without a record of their first start.
+        Nobody had credentials yet, so deleting them cannot lose a key. Raises ForbiddenError if the directory has other
+        contents, such as keys without an installation record.
         """
         found = {entry.name for entry in self.path.iterdir()} - {_LOCK}
         ours = {entry for entry in found if _UNDER_WAY in found and _is_made_at_first_start(entry)}
@@ -258,7 +259,7 @@ def _is_text(path: Path) -> bool:
 
 
 def check_choices(account_id: str, regions: Sequence[str]) -> None:
-    """Raise UsageError unless the account id and the region names are well-formed."""
+    """Raise UsageError unless the account ID and the region names are well-formed."""
     if not is_account_id(account_id):
         raise UsageError(f"{account_id!r} is not an account id", "give twelve digits with --account-id")
     for region in regions:

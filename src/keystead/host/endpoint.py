@@ -1,4 +1,4 @@
-"""Where the running service is found, whether it is healthy, and the root user's credentials."""
+"""Records where the running services are reached, checks their health, and stores the root user's credentials."""
 
 import asyncio
 import os
@@ -21,24 +21,23 @@ T = TypeVar("T", bound=msgspec.Struct)
 
 _ENDPOINT: Final = "endpoint.json"
 ISOLATION: Final = "one user (development)"
-"""How roles are isolated from each other under one supervisor."""
+"""The isolation between services under ``keystead up``. This string is stored, and appears in JSON output."""
 SEPARATED: Final = "one user for each role"
-"""How they are isolated under a service manager, or in containers."""
+"""The isolation between services under systemd or in containers. Also stored, and in JSON output."""
 LISTED: Final = "listed"
-"""Part of the identity service's health: whether the domain lists its operator."""
+"""The component of the identity service's health check that says whether the domain lists its operator."""
 PATIENCE: Final = 8.0
-"""Seconds for an answer. A front end tries for five to reach its database, before it says that it cannot."""
+"""Longer than the five seconds for which a front end tries to reach its database before reporting failure."""
 PAUSE: Final = 0.02
-"""Seconds between two questions to another process whether it is ready."""
 
 
 class Endpoint(msgspec.Struct, frozen=True):
-    """The address of the service."""
+    """The URLs at which clients reach this host, as recorded in its data directory."""
 
     url: str
     region: str
     host: str = ""
-    """The address that it listens on, by which it can be reached on its own host."""
+    """The listen address, which can be used to reach the services from this host."""
     isolation: str = ISOLATION
     storage: str = ""
     """URL of the storage service; empty if there is none."""
@@ -54,48 +53,48 @@ class RootCredentials(msgspec.Struct, frozen=True):
 
 
 def write_endpoint(data: Path, endpoint: Endpoint) -> None:
-    """Record the address of the service."""
+    """Record the host's endpoints in its data directory."""
     HostDisk(data / RUN).write(_ENDPOINT, msgspec.json.encode(endpoint))
 
 
 def has_own_roles(data: Path) -> bool:
-    """Return whether a service manager runs the roles of a data directory, each with a configuration of its own."""
+    """Return whether systemd or a container runtime runs the services of a data directory."""
     return (data / RUN / _ENDPOINT).exists() and read_endpoint(data).isolation == SEPARATED
 
 
 def require_own_roles(data: Path) -> None:
-    """Raise ForbiddenError if a service manager runs the roles of a data directory, and not ``keystead up``."""
+    """Raise ForbiddenError if a data directory belongs to a production host instead of ``keystead up``."""
     if has_own_roles(data):
         raise ForbiddenError(
-            f"the roles of {data} have users of their own", "use the service manager, as docs/how-to/systemd.md says"
+            f"the services of {data} run as separate users", "use the service manager, as docs/how-to/systemd.md says"
         )
 
 
 def write_credentials(data: Path, credentials: RootCredentials) -> None:
-    """Save the root user's access key, readable for this user alone."""
+    """Store the root user's access key, readable only by this user."""
     HostDisk(data).write(str(CREDENTIALS), msgspec.json.encode(credentials))
 
 
 def read_endpoint(data: Path) -> Endpoint:
-    """Return the address of the service; raises NotFoundError if none was started on this directory."""
+    """Return the host's endpoints; raises NotFoundError if Keystead was never started in this directory."""
     return _decoded(data / RUN / _ENDPOINT, data, Endpoint)
 
 
 def read_credentials(data: Path) -> RootCredentials | None:
-    """Return the root user's access key; None if this directory does not keep it, as when its host was in production.
+    """Return the root user's access key; None if this directory does not store it.
 
-    Only the register of principals has it then.
+    That is the case if the data comes from a production host, where only the identity store has the key.
     """
     return _decoded(data / CREDENTIALS, data, RootCredentials) if (data / CREDENTIALS).exists() else None
 
 
 def keeps_credentials(data: Path) -> bool:
-    """Return whether the root user's access key belongs into this directory: only where ``keystead up`` runs."""
+    """Return whether the root user's access key belongs in this directory, which is only so for ``keystead up``."""
     return (data / CREDENTIALS).exists() or is_of_up(data)
 
 
 def list_identity(data: Path) -> str:
-    """Return how to have the domain list the identity service of this host."""
+    """Return instructions for adding this host's identity service to the domain."""
     key = data / f"{operator_key_file(IDENTITY)}.pub"
     return (
         f"have a quorum add its key: keystead domain request --data {shlex.quote(str(data))} add-operator {IDENTITY} "
@@ -104,27 +103,27 @@ def list_identity(data: Path) -> str:
 
 
 def is_of_up(data: Path) -> bool:
-    """Return whether ``keystead up`` has run on this directory, and not a service manager.
+    """Return whether a data directory is run by ``keystead up`` rather than by a service manager.
 
-    Under that, the users of roles cannot read the endpoint.
+    Under a service manager, the services' users cannot read the endpoint file.
     """
     return os.access(data / RUN / _ENDPOINT, os.R_OK) and read_endpoint(data).isolation == ISOLATION
 
 
 def another_access_key(data: Path) -> str:
-    """Return what to do where the root user's access key is not kept."""
+    """Return instructions for a directory that does not store the root user's access key."""
     return f"use the one that you have, or make another: {principal_command('key root', data)}"
 
 
 def principal_command(arguments: str, data: Path) -> str:
-    """Return a command line of ``keystead principal``, which runs as the user of the authentication service."""
+    """Return a ``keystead principal`` command line that runs as the authentication service's user."""
     return f"{as_owner(data / AUTHENTICATION)}keystead principal {arguments} --data {shlex.quote(str(data))}"
 
 
 def variables(data: Path) -> dict[str, str]:
-    """Return the environment variables that point AWS clients at the service; raises OperatorError.
+    """Return the environment variables that point AWS clients at this host; raises OperatorError.
 
-    Those for the root user's access key are missing where it is not kept.
+    The root user's access key is omitted if the directory does not store it.
     """
     endpoint, credentials = read_endpoint(data), read_credentials(data)
     found = {
@@ -166,13 +165,13 @@ def _decoded(path: Path, data: Path, kind: type[T]) -> T:
 
 
 async def until_healthy(host: str, port: int, *, tls: bool) -> None:
-    """Return when ``GET /healthz`` answers 200."""
+    """Wait until ``GET /healthz`` returns 200."""
     while not await healthy(host, port, tls=tls):  # noqa: ASYNC110  # another process: there is no event to wait for
         await asyncio.sleep(PAUSE)
 
 
 async def until_identified(host: str, port: int, *, tls: bool) -> bool:
-    """Return True when the identity service works, or False once it waits until the domain lists it."""
+    """Return True once the identity service is healthy, or False once it reports that the domain does not list it."""
     while True:
         parts = await working_parts(host, port, tls=tls)
         if parts and (all(parts.values()) or not parts[LISTED]):
@@ -181,14 +180,14 @@ async def until_identified(host: str, port: int, *, tls: bool) -> bool:
 
 
 async def healthy(host: str, port: int, *, tls: bool) -> bool:
-    """Return whether ``GET /healthz`` answers 200."""
+    """Return whether ``GET /healthz`` returns 200."""
     return (await response(host, port, "/healthz", _unverified() if tls else None)).startswith(b"HTTP/1.1 200 ")
 
 
 async def working_parts(host: str, port: int, *, tls: bool) -> Mapping[str, bool]:
-    """Return which parts of the service work, as ``GET /healthz`` tells it; empty if there is no such answer.
+    """Return the health of each component from ``GET /healthz``; empty without a valid response.
 
-    Front ends of version 0.1.0, which are restarted late in an upgrade, know only this path.
+    Front ends of version 0.1.0, which are restarted late in an upgrade, support only this path.
     """
     answer = await response(host, port, "/healthz", _unverified() if tls else None)
     try:
@@ -198,7 +197,7 @@ async def working_parts(host: str, port: int, *, tls: bool) -> Mapping[str, bool
 
 
 async def response(host: str, port: int, path: str, context: ssl.SSLContext | None) -> bytes:
-    """Return the whole response to a GET, or nothing if it does not come within ``PATIENCE``."""
+    """Return the whole HTTP response to a GET request, or no bytes after an error or a timeout."""
     try:
         async with asyncio.timeout(PATIENCE):
             reader, writer = await asyncio.open_connection(host, port, ssl=context)

@@ -1,7 +1,8 @@
 """Protects the files of a command, which root often runs, against other users of the host.
 
-Secrets are written only where nobody but this user and root could replace them. Links that other users made are not
-followed. Requests, signatures and receipts may be anywhere, because they are verified when they are read.
+Secrets are written only to directories in which nobody except this user and root could replace them. Symbolic links
+created by other users are not followed. Requests, signatures and receipts may be anywhere, because they are verified
+when they are read.
 """
 
 import errno
@@ -18,9 +19,9 @@ from keystead.errors import ForbiddenError, NotFoundError
 
 _READ: Final = os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK  # does not block on a named pipe
 WRITE_NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-"""Flags that open a new file, and follow no link."""
+"""Flags that create a new file, and never follow a symbolic link."""
 _MOST_LINKS: Final = 40
-"""As many as the kernel follows."""
+"""The same limit as the kernel's."""
 
 
 class Trusted(msgspec.Struct, frozen=True):
@@ -33,14 +34,14 @@ class Trusted(msgspec.Struct, frozen=True):
     def here(cls) -> "Trusted":
         """Return this user and root, with their groups.
 
-        The user's own group is trusted, because new folders are not writable for it where it has other members. The
-        owner of the root folder counts as root, which has another number in a user namespace.
+        The user's own group is trusted, because on systems where that group has other members, new directories are not
+        group-writable. The owner of ``/`` counts as root, which has another ID in a user namespace.
         """
         root = Path("/").stat()
         return cls({0, root.st_uid, os.geteuid()}, {0, root.st_gid, os.getegid()})
 
     def objection(self, folder: os.stat_result) -> str:
-        """Return why somebody else could replace files in a folder; empty if nobody can."""
+        """Return why another user could replace files in a directory; empty if none can."""
         if folder.st_uid not in self.users:
             return "is another user's"
         if folder.st_mode & stat.S_ISVTX:  # only the owner of a file can replace it there
@@ -65,9 +66,9 @@ def require_own(directory: Path) -> None:
 
 
 def as_owner(path: Path) -> str:
-    """Return what root types before a command to run it as the owner of a file; empty if that is this user.
+    """Return the prefix with which root runs a command as the owner of a file; empty if this user owns it.
 
-    It is also empty for an owner without a name, such as in a container.
+    It is also empty if the owner has no name, as in a container.
     """
     try:
         return "" if path.stat().st_uid == os.geteuid() else f"runuser -u {shlex.quote(path.owner())} -- "
@@ -76,9 +77,9 @@ def as_owner(path: Path) -> str:
 
 
 def private(folder: Path) -> Path:
-    """Return the real path of a folder that no other user can replace or write in.
+    """Return the real path of a directory that no other user can replace or write to.
 
-    Raises ForbiddenError if somebody can, NotFoundError if the folder does not exist.
+    Raises ForbiddenError if another user can, and NotFoundError if the directory does not exist.
     """
     way = follow(folder)
     if way.objection:
@@ -90,18 +91,18 @@ def private(folder: Path) -> Path:
 
 
 class Way(msgspec.Struct, frozen=True):
-    """Where a path leads, as far as nobody else can change that."""
+    """The result of resolving a path for as long as no other user can change it."""
 
     real: Path
-    """Real path of the folder, or of the first one above it that somebody else can change."""
+    """Real path of the directory, or of its first ancestor that another user can change."""
     objection: str = ""
-    """Why somebody can; empty if nobody can."""
+    """Why another user can change ``real``; empty if none can."""
     rest: tuple[str, ...] = ()
-    """Names that lead from there to the folder."""
+    """The path components that lead from ``real`` to the directory."""
 
 
 def follow(folder: Path) -> Way:
-    """Return where a path leads; raises ForbiddenError for a link that another user made, or NotFoundError."""
+    """Resolve a path; raises ForbiddenError for a symbolic link of another user, or NotFoundError."""
     trusted, real, names, links = Trusted.here(), Path("/"), [*folder.absolute().parts[:0:-1]], 0
     try:
         while names:
@@ -124,7 +125,7 @@ def follow(folder: Path) -> Way:
 
 
 def require_trusted_link(path: Path) -> None:
-    """Raise ForbiddenError if the path is another user's link, which may lead to what only root can read."""
+    """Raise ForbiddenError if the path is another user's symbolic link, which could point to a file of root."""
     if path.is_symlink():
         _require_own_link(path, path.lstat())
 
@@ -135,9 +136,9 @@ def _require_own_link(path: Path, link: os.stat_result) -> None:
 
 
 def read_regular(path: Path, folder: int | None = None) -> bytes:
-    """Return the content of a file; raises OSError, or ForbiddenError for a link that another user made.
+    """Read a regular file; raises OSError, or ForbiddenError for a symbolic link of another user.
 
-    ``folder`` is the descriptor of its directory, if other users could replace that by a link.
+    ``directory`` is a descriptor of the file's directory, for cases where other users could replace that with a link.
     """
     name = path if folder is None else path.name
     try:
@@ -152,9 +153,9 @@ def read_regular(path: Path, folder: int | None = None) -> bytes:
 
 
 def read_shared(path: Path) -> bytes:
-    """Return the content of a file in a folder where others may write; raises OSError, also for a named pipe.
+    """Read a file in a directory that others can write to; raises OSError, also for a named pipe.
 
-    Whoever opens such a pipe could wait for ever.
+    Opening such a pipe normally could block forever.
     """
     return _content(os.open(path, _READ), path)
 

@@ -1,7 +1,7 @@
-"""Decides which edits of a role's configuration survive when ``keystead up`` writes the file again.
+"""Decides which of an operator's edits survive when ``keystead up`` rewrites a configuration file.
 
-The configuration types say so: ``keystead up`` owns the required fields and those marked ``SetByUp``. Every other field
-belongs to the operator, so a new field is kept without being listed anywhere.
+The schema determines this: ``keystead up`` owns the required fields and those marked ``SetByUp``. Every other field
+belongs to the operator, so edits of a new field are preserved without listing it anywhere.
 """
 
 from typing import Any, get_type_hints
@@ -23,7 +23,7 @@ def find_editable_fields(kind: type[msgspec.Struct]) -> list[str]:
 
 
 def keep_edits(generated: Configuration, former: Configuration) -> Configuration:
-    """Return the generated configuration with the editable fields of the former one, also within each region."""
+    """Return the generated configuration with the editable fields of the previous one, including within regions."""
     kept: dict[str, Any] = {name: getattr(former, name) for name in find_editable_fields(type(generated))}
     if regions := getattr(generated, "regions", None):
         former_regions = {region.region: region for region in getattr(former, "regions", ())}

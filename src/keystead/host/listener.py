@@ -1,7 +1,7 @@
-"""The socket and the TLS certificate that clients see.
+"""The listening socket and the TLS certificate of a service for clients.
 
-The parent of the supervisor holds the socket. While a front end restarts, connections wait in the queue of the socket
-instead of being refused.
+Under ``keystead up``, the watchdog holds the socket. While a front end restarts, connections therefore wait in the
+socket's queue instead of being refused.
 """
 
 import errno
@@ -42,9 +42,10 @@ def format_url(host: str, port: int, certificate: Path | None) -> str:
 def bind(
     host: str, port: int, next_step: str = "choose another address with --host and --port", patience: float = 0.0
 ) -> socket.socket:
-    """Return a listening socket. Wait for a port that is taken for as many seconds as ``patience`` says.
+    """Return a listening socket, waiting up to ``timeout_seconds`` for a port that is in use.
 
-    Raises OperatorError, with this next step, if the port is taken or not permitted, or the address is not this host's.
+    Raises OperatorError with ``next_step`` if the port is in use or not permitted, or if the address is not this
+    host's.
     """
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     listener = socket.socket(family, socket.SOCK_STREAM)
@@ -64,7 +65,7 @@ def bind(
 
 
 def open_listener(inherited: int | None, host: str, port: int) -> socket.socket:
-    """Return a role's listening socket: the inherited file descriptor if there is one. Raises as ``bind`` does."""
+    """Return a service's listening socket, which may be an inherited descriptor. Raises like ``bind_listener``."""
     if inherited is None:
         return bind(host, port)
     try:
@@ -72,7 +73,7 @@ def open_listener(inherited: int | None, host: str, port: int) -> socket.socket:
     except OSError as error:
         raise OperatorError(
             f"file descriptor {inherited} is not a socket: {error.strerror}",
-            "remove listener from the configuration, or hand one down",
+            "remove listener from the configuration, or pass a socket to the process",
         ) from None
 
 
@@ -85,22 +86,22 @@ def _problem(error: OSError, host: str, port: int) -> str:
 
 
 class Certificate:
-    """A certificate and its key, reloaded while the service runs; belongs to one event loop."""
+    """A TLS certificate and its key that can be reloaded at runtime. It belongs to one event loop."""
 
     def __init__(self, certificate: str, key: str) -> None:
         """Load both files; raises OperatorError."""
         self._files = (certificate, key)
         self._served = _state(self._files)
         self.context = _loaded(*self._files)
-        self._chain = Path(certificate).read_bytes()
         """Given to the server once; each new connection still gets the newest certificate."""
+        self._chain = Path(certificate).read_bytes()
         self._newest = self.context
         self.context.sni_callback = self._choose
 
     def refresh(self) -> bool:
-        """Load the files again if they changed, and return whether they did.
+        """Reload the files if they have changed, and return whether they had.
 
-        Raises OperatorError if they cannot be used; the former certificate stays in use.
+        Raises OperatorError if they are unusable; the previous certificate then stays in use.
         """
         found = _state(self._files)
         if found == self._served:
@@ -117,12 +118,12 @@ class Certificate:
         return expires(self._chain)
 
     def _choose(self, connection: ssl.SSLSocket | ssl.SSLObject, _name: str | None, _: ssl.SSLContext) -> None:
-        """Called for each new connection, whether or not the client names a server."""
+        """Give a new connection the newest certificate. Called whether or not the client sends a server name."""
         connection.context = self._newest
 
 
 def served_certificate(certificate: str | None, key: str | None) -> Certificate | None:
-    """Return the certificate of a role, None for plain HTTP; raises OperatorError."""
+    """Return a service's certificate, or None for plain HTTP; raises OperatorError."""
     if certificate is None and key is None:
         return None
     if certificate is None or key is None:
@@ -131,7 +132,7 @@ def served_certificate(certificate: str | None, key: str | None) -> Certificate 
 
 
 def _state(files: Sequence[str]) -> list[tuple[int, int, int]]:
-    """Return a value that differs when the files are replaced or changed, or links lead elsewhere."""
+    """Return a value that changes when the files are replaced or modified, or when links point elsewhere."""
     try:
         found = [Path(file).stat() for file in files]
     except OSError as error:

@@ -1,7 +1,7 @@
-"""Works in directories of other users, as root often does for them.
+"""File operations in directories that other users own, which root often performs for them.
 
-Their owner could replace any part of a path by a link, at any moment. So such a directory is opened once, and its files
-are named relative to its descriptor.
+The owner could replace any part of a path with a symbolic link at any moment. Such a directory is therefore opened
+once, and its files are addressed relative to that descriptor.
 """
 
 import errno
@@ -19,7 +19,7 @@ from keystead.host.system import HostDisk
 
 @contextmanager
 def reached(folder: Path) -> Iterator[int]:
-    """Open a folder within the block; raises ForbiddenError for a link where others could have placed it."""
+    """Yield a directory's descriptor; raises ForbiddenError for a link that another user could have planted."""
     way = follow(folder)
     with ExitStack() as stack:
         descriptor = stack.enter_context(_opened(way.real))
@@ -30,9 +30,9 @@ def reached(folder: Path) -> Iterator[int]:
 
 @contextmanager
 def made(name: Path | str, within: int | None = None) -> Iterator[int]:
-    """Open a directory within the block, perhaps one in an open directory, and create it if necessary.
+    """Yield the descriptor of a directory, optionally inside an open one, and create it if necessary.
 
-    Raises ForbiddenError if it is a link.
+    Raises ForbiddenError if it is a symbolic link.
     """
     with suppress(FileExistsError):
         os.mkdir(name, 0o700, dir_fd=within)
@@ -45,7 +45,7 @@ def _opened(name: Path | str, within: int | None = None) -> Iterator[int]:
     try:
         descriptor = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=within)
     except NotADirectoryError:
-        raise ForbiddenError(f"{name} is a link or a file, and no folder", "name the folder itself") from None
+        raise ForbiddenError(f"{name} is a link or a file, not a directory", "give the directory itself") from None
     try:
         yield descriptor
     finally:
@@ -53,7 +53,7 @@ def _opened(name: Path | str, within: int | None = None) -> Iterator[int]:
 
 
 def move_into(folder: int, source: Path, name: str) -> None:
-    """Move a file of this user's own into an open directory, also on another file system; replaces what is there."""
+    """Move one of this user's files into an open directory, even across file systems, replacing any existing file."""
     try:
         os.rename(source, name, dst_dir_fd=folder)
     except OSError as error:
@@ -79,7 +79,7 @@ def write_for_owner(folder: int, name: str, content: bytes) -> None:
 
 
 def remove_files(folder: int, names: Iterable[str]) -> None:
-    """Remove those of these files that exist from an open directory, durably."""
+    """Durably remove these files from an open directory, ignoring missing ones."""
     for name in names:
         with suppress(FileNotFoundError):
             os.unlink(name, dir_fd=folder)

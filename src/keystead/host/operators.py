@@ -1,4 +1,4 @@
-"""The services of a host that are operators of its domain, and what each of them may do there."""
+"""The permission of each service that is an operator of the domain, derived from the table of services."""
 
 from collections.abc import Mapping
 from typing import Final

@@ -1,6 +1,6 @@
-"""Packages that only some installations need, and the command that installs them.
+"""Builds the command that installs packages which only some installations need.
 
-It names the packages themselves. ``keystead[...]`` could fetch a stranger's package from an index.
+The command names the packages themselves, because ``keystead[...]`` could fetch a stranger's package from an index.
 """
 
 import shlex

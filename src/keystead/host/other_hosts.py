@@ -1,8 +1,8 @@
-"""The other hosts of the domain, which every role of this host reads again and again from two files.
+"""Adds the services of the domain's other hosts to a configuration. Services reload these hosts periodically.
 
-``keystead join`` and ``keystead host accept`` write one. From it, from what other links tell and from the domain's list
-of links, the link makes the other one, which replaces the first one's hosts. They are added to what a role's
-configuration names.
+There are two files. ``keystead join`` and ``keystead host accept`` write the first. The link builds the second from the
+first, from the reports of other links, and from the domain's list of links. Once the second file exists, its hosts
+replace those of the first.
 """
 
 from collections.abc import Collection
@@ -22,14 +22,14 @@ from keystead.host.folders import read_regular
 from keystead.host.roles import AUTHENTICATION, COORDINATOR, DATABASE, EVENTS, KEY_STORES
 
 LISTED: Final = "hosts"
-"""Name of the file of the link in the domain's directory."""
+"""Name of the file in the domain's directory in which the link lists the other hosts."""
 
 
 class OtherHost(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A host of the domain."""
 
     name: Name
-    """Name of the operator of its link."""
+    """The operator name of the host's link."""
     address: str
     """Address of its link, ``HOST:PORT``."""
     modules: list[Name]
@@ -37,7 +37,7 @@ class OtherHost(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ListedHosts(msgspec.Struct, frozen=True):
-    """The other hosts as the link knows them, in the domain's directory."""
+    """The other hosts as the link knows them, stored in the domain's directory."""
 
     hosts: list[OtherHost]
 
@@ -46,11 +46,11 @@ class OtherHosts(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The other hosts of the domain, as this one reaches them."""
 
     sockets: str
-    """Where the link of this host listens for their services; HOST and ROLE are their names."""
+    """Template for the local sockets that lead to their services. HOST and ROLE stand for host and service name."""
     hosts: list[OtherHost] = []
 
     def addresses(self, *services: str) -> list[str]:
-        """Return the addresses of services that every host has."""
+        """Return the addresses of the given services on every other host."""
         return [self._address(host, service) for host in self.hosts for service in services]
 
     @property
@@ -60,16 +60,16 @@ class OtherHosts(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def clocks(self) -> dict[str, str]:
-        """The addresses at which hosts tell the time, by name."""
+        """The address at which each host reports its time, by host name."""
         return self.by_name(CLOCK)
 
     def by_name(self, service: str) -> dict[str, str]:
-        """Return the addresses of a service that every host has, by the names of the hosts."""
+        """Return the address of one service on every other host, by host name."""
         return {host.name: self._address(host, service) for host in self.hosts}
 
     @property
     def own_link(self) -> str:
-        """The address at which this host's link listens for its front ends. No host can have such a name."""
+        """The address at which this host's link listens for its front ends. It cannot clash with a host name."""
         return self.sockets.partition("HOST")[0] + ".front-ends"
 
     def _address(self, host: OtherHost, service: str) -> str:
@@ -80,7 +80,7 @@ Configuration = TypeVar("Configuration", bound=msgspec.Struct)
 
 
 def load_role(path: Path, kind: type[Configuration]) -> Configuration:
-    """Return the configuration of a role, with the other hosts that its file ``hosts`` names; raises OperatorError."""
+    """Load a service's configuration, and add the hosts from its ``hosts`` file; raises OperatorError."""
     configuration = load(path, kind)
     file = getattr(configuration, "hosts", "")
     others = known(Path(file), _domain_directory(configuration)) if file else None
@@ -88,7 +88,7 @@ def load_role(path: Path, kind: type[Configuration]) -> Configuration:
 
 
 def known(file: Path, domain_directory: Path) -> OtherHosts | None:
-    """Return the other hosts of the domain; None if there is no ``file`` of them. Raises OperatorError."""
+    """Return the other hosts of the domain; None if ``file`` does not exist. Raises OperatorError."""
     if not file.exists():
         return None
     named, found = load(file, OtherHosts), listed(domain_directory)
@@ -96,9 +96,9 @@ def known(file: Path, domain_directory: Path) -> OtherHosts | None:
 
 
 def listed(domain_directory: Path) -> list[OtherHost] | None:
-    """Return the hosts that the link has listed; None if it has not.
+    """Return the hosts that the link has listed; None if it has not listed any.
 
-    A damaged file counts as none: whoever can write there shall not be able to stop the other roles.
+    A damaged file counts as missing, so that anyone who can write there cannot stop the other services.
     """
     file = domain_directory / LISTED
     with suppress(OperatorError, OSError):
@@ -107,13 +107,13 @@ def listed(domain_directory: Path) -> list[OtherHost] | None:
 
 
 def _domain_directory(configuration: msgspec.Struct) -> Path:
-    """Return the folder of the domain, which a role that serves several regions names for each."""
+    """Return the domain's directory; for a service with several regions, that of the first."""
     regions = getattr(configuration, "regions", None)
     return Path(getattr(regions[0] if regions else configuration, "domain_directory"))  # noqa: B009 - all have one
 
 
 def with_hosts(configuration: Configuration, others: OtherHosts) -> Configuration:
-    """Return the configuration with the services of other hosts added that the role uses."""
+    """Return a service's configuration with the addresses of the remote services that it uses."""
     match configuration:
         case role_configuration.CoordinatorConfiguration():
             named = others.by_name(COORDINATOR)
@@ -163,9 +163,9 @@ def _with_modules(region: Region, others: OtherHosts) -> Region:
 
 
 def _with_services(region: role_configuration.RegionOfKeys, others: OtherHosts) -> role_configuration.RegionOfKeys:
-    """Add the event readers of other hosts, and their key store services, one of which may be the one that works.
+    """Add the event readers and key store services of other hosts, one of which may be the active one.
 
-    A host that has none of its own uses none.
+    A host uses these remote services only if it has such a service itself.
     """
     key_stores = others.addresses(KEY_STORES) if region.key_stores else []
     events = others.addresses(EVENTS) if region.events else []
@@ -179,7 +179,7 @@ def _with_services(region: role_configuration.RegionOfKeys, others: OtherHosts) 
 def without_hosts(
     configuration: role_configuration.CryptographyConfiguration, names: Collection[str]
 ) -> role_configuration.CryptographyConfiguration:
-    """Return the configuration of a front end that does not use the services of these hosts."""
+    """Return a front end's configuration without the services of the named hosts."""
     # A host's addresses differ only in the name of the service.
     affixes = [configuration.clocks[name].rpartition(CLOCK)[::2] for name in names if name in configuration.clocks]
 

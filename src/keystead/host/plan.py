@@ -1,4 +1,4 @@
-"""The plan that ``keystead up`` hands to the supervisor, and the processes that the supervisor runs."""
+"""The plan that ``keystead up`` passes to the supervisor, and the description of a process that it runs."""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -13,34 +13,33 @@ from keystead.host.weed import WeedBuild
 
 
 class Role(msgspec.Struct, frozen=True, kw_only=True):
-    """A process to keep running."""
+    """How the supervisor starts and stops one process."""
 
     name: str
     arguments: Sequence[str]
-    """Arguments after ``python -m keystead``; the file descriptor for ``report_refusal`` is appended.
+    """Arguments after ``python -m keystead``; the descriptor for ``report_startup_error`` is appended.
 
-    If ``environment`` is given, the whole command line.
+    If ``environment`` is set, this is the whole command line.
     """
     log: Path
-    """File that its standard output and errors are appended to."""
+    """File to which the process's standard output and standard error are appended."""
     inherited: tuple[int, ...] = ()
-    """File descriptors that it inherits."""
     directory: Path = Path()
-    """Its working directory."""
+    """The process's working directory."""
     socket: Path | None = None
-    """Socket that it listens on, relative to its directory; None if it inherits its socket, or has none."""
+    """The socket that the process listens on, relative to its directory; None if it is inherited or absent."""
     group: str | None = None
-    """Roles of which one is enough to serve, such as the modules of a region; None if the role is indispensable."""
+    """Name of a group in which one process is enough, such as a region's modules; None if this one is essential."""
     environment: Mapping[str, str] | None = None
-    """All variables of a program that is not Keystead; None for a role of Keystead, which has those of its parent."""
+    """The whole environment of a program other than Keystead; None for a Keystead service, which inherits it."""
     grace: float = 5.0
-    """Seconds from SIGTERM to SIGKILL."""
+    """Time between SIGTERM and SIGKILL."""
     remains: tuple[Path, ...] = ()
-    """Files outside the data directory that it leaves when it is killed."""
+    """Files outside the data directory that the process leaves behind when it is killed."""
 
 
 class Storage(msgspec.Struct, frozen=True):
-    """The storage service and its object store."""
+    """The ports of the storage service and of its embedded object store."""
 
     port: int
     """Port of the service, on the address of the front end."""
@@ -49,11 +48,11 @@ class Storage(msgspec.Struct, frozen=True):
     object_store_ports: tuple[int, ...]
     """Ports that the object store opens on the loopback address; the first one is for S3."""
     weed: WeedBuild
-    """The program of the object store."""
+    """The object store's executable."""
 
 
 class IdentityEndpoint(msgspec.Struct, frozen=True):
-    """The identity service."""
+    """The port and listening socket of the identity service."""
 
     port: int
     """Port of the service, on the address of the front end."""
@@ -62,11 +61,11 @@ class IdentityEndpoint(msgspec.Struct, frozen=True):
 
 
 class Plan(Settings, frozen=True, kw_only=True):
-    """All choices of this start, passed to the supervisor as one argument."""
+    """All settings of one start, passed to the supervisor as a single argument."""
 
     data: str
     known_as: str
-    """Host in the URL for clients."""
+    """The host name in URLs for clients."""
     listener: int
     """File descriptor of the listening socket, inherited."""
     regions: tuple[str, ...]
@@ -75,14 +74,13 @@ class Plan(Settings, frozen=True, kw_only=True):
     repositories: Mapping[str, str] = {}
     """URLs of the PostgreSQL databases for new regions, by region; the others get a SQLite file."""
     modules: int = 2
-    """Number of modules of the first start."""
+    """Number of security modules that a first start creates."""
     devices: tuple[HardwareSecurityModule, ...] = ()
-    """That of each module of the first start; empty if they have none."""
+    """The hardware security module of each module of a first start; empty without HSMs."""
     operators: Mapping[str, str] = {}
-    """Files with the keys of the operators who are people, by name; empty for one with a new key in the data
-    directory."""
+    """Key files of the human operators, by name. If empty, one operator gets a new key in the data directory."""
     quorum: int | None = None
-    """How many of them have to sign a change of the domain; None for all."""
+    """Number of human operators who must sign a change of the domain; None for all."""
     hosts: tuple[str, ...] = ()
     """Names of further hosts whose links the domain lists from the start."""
     metrics_port: int | None = None
@@ -90,15 +88,15 @@ class Plan(Settings, frozen=True, kw_only=True):
     storage: Storage | None = None
     """None if there is no storage service."""
     lists_storage: bool = False
-    """Whether the domain lists a storage service with a key of its own from the start."""
+    """Whether the domain lists a storage service with its own key from the start."""
     identity: IdentityEndpoint | None = None
     """None if there is no identity service."""
     lists_identity: bool = True
-    """Whether the domain lists an identity service from the start. ``keystead up`` may have one later."""
+    """Whether the domain lists an identity service from the start, so that ``keystead up`` can enable it later."""
 
     @property
     def endpoint(self) -> str:
-        """Return the URL for clients."""
+        """The URL of the front end, for clients."""
         return format_url(self.known_as, self.port, self.tls_cert)
 
     @property
@@ -108,24 +106,24 @@ class Plan(Settings, frozen=True, kw_only=True):
 
     @property
     def storage_endpoint(self) -> str:
-        """Return the URL of the storage service; empty if there is none."""
+        """The URL of the storage service; empty if there is none."""
         return "" if self.storage is None else format_url(self.known_as, self.storage.port, self.tls_cert)
 
     @property
     def identity_endpoint(self) -> str:
-        """Return the URL of the identity service; empty if there is none."""
+        """The URL of the identity service; empty if there is none."""
         return "" if self.identity is None else format_url(self.known_as, self.identity.port, self.tls_cert)
 
     @property
     def places(self) -> tuple[Place, ...]:
-        """Return the directory of each region."""
+        """The directory of each region."""
         return places(self.regions)
 
     def written(self) -> str:
-        """Return the plan as an argument."""
+        """Serialize the plan as a command-line argument."""
         return msgspec.json.encode(self, enc_hook=str).decode()  # paths
 
     @classmethod
     def read(cls, argument: str) -> "Plan":
-        """Return the plan in an argument."""
+        """Parse a plan from a command-line argument."""
         return msgspec.json.decode(argument, type=cls, dec_hook=lambda kind, value: kind(value))

@@ -1,6 +1,6 @@
-"""The files of a host in production: their places, their owners, and the configuration of each role.
+"""The files of a production host: their locations, their owners, and the configuration of each service.
 
-``deploy/systemd`` runs roles on exactly these files, and so do containers, in which each role sees only its own.
+The units in ``deploy/systemd`` use exactly these files. So do containers, in which each service sees only its own.
 """
 
 from collections.abc import Iterable, Mapping
@@ -18,34 +18,34 @@ from keystead.host.configuring import SERVICES, SINGLE_SERVICES, Settings
 
 CONFIGURATION: Final = Path("/etc/keystead")
 HOSTS: Final = CONFIGURATION / "hosts.toml"
-"""The other hosts of the domain (``host.other_hosts``)."""
+"""Lists the other hosts of the domain (see ``other_hosts``)."""
 STATE: Final = Path("/var/lib/keystead")
 INCOMING: Final = "incoming"
-"""Data directory there whose files ``keystead init`` moves to their places."""
+"""Name of the data directory, inside the state directory, whose files ``keystead init`` moves into place."""
 RUNTIME: Final = Path("/run/keystead")
 DOMAIN: Final = STATE / "domain"
 REPOSITORY: Final = STATE / "repository"
-"""Folder of the SQLite database, whose other files SQLite creates beside it."""
+"""Directory of the SQLite database and of the other files that SQLite creates beside it."""
 DATABASE: Final = REPOSITORY / "keystead.sqlite"
 PASSWORD: Final = "pgpass"  # noqa: S105 - the name of a file
-"""Password file of PostgreSQL's clients, in the directory of each role that uses the database."""
+"""The PostgreSQL password file, in the directory of each service that uses the database."""
 OBJECT_STORE_CREDENTIALS: Final = "object-store"
 """File with the access key for the object store, in the directory of the storage service."""
 DEVICE_PIN: Final = "pin"
 """File with the PIN of a hardware security module, in the directory of its device service."""
 DEVICE_DOMAIN: Final = "domain"
-"""File with the id of the domain, beside it."""
+"""File with the domain ID, in the directory of a device service."""
 CERTIFICATE: Final = CONFIGURATION / "tls.pem"
 CERTIFICATE_KEY: Final = STATE / roles.CRYPTOGRAPHY / "tls.key"
 STORAGE_CERTIFICATE_KEY: Final = STATE / roles.STORAGE / CERTIFICATE_KEY.name
-"""The same key for the storage service, which may not read the front end's files."""
+"""A copy of the front end's TLS key for the storage service, which may not read the front end's files."""
 IDENTITY_CERTIFICATE: Final = CONFIGURATION / "identity.pem"
 IDENTITY_CERTIFICATE_KEY: Final = STATE / roles.IDENTITY / CERTIFICATE_KEY.name
-"""A key of its own: a captured front end must not be able to pose as the identity service."""
+"""A separate key, so that a compromised front end cannot impersonate the identity service."""
 ARCHIVER: Final = "archiver"
-"""Directory of the archiver's own sockets. In that of its role, modules offer their audit trails."""
+"""Holds the archiver's own sockets. The directory named ``audit`` is where modules offer their audit trails."""
 IDENTITY_TRAIL: Final = f"{roles.AUDIT}-{roles.AUTHENTICATION}"
-"""Directory in which the authentication service offers its own."""
+"""Directory in which the authentication service offers its audit trail."""
 ARCHIVER_KEY: Final = CONFIGURATION / "audit.pub"
 """Public key of the archiver, for the modules."""
 KEY_STORES_BACKING: Final = CONFIGURATION / "key-stores.toml"
@@ -59,7 +59,7 @@ METRICS_PORT: Final = 9464
 
 
 class Layout(StrEnum):
-    """What runs the roles."""
+    """The system that runs the services of a production host."""
 
     SYSTEMD = "systemd"
     CONTAINERS = "containers"
@@ -73,17 +73,17 @@ NUMBERS: Final[Mapping[str, int]] = {
     "keystead-to-domain": 7619,
     "keystead-to-audit": 7620,
 }
-"""Users and groups in containers, which are numbers there. They never change, because volumes keep them."""
+"""The numeric IDs of users and groups in containers. They never change, because they are stored on volumes."""
 
 
 class Accounts(msgspec.Struct, frozen=True):
-    """Numbers of users and groups by name."""
+    """The numeric IDs of users and groups, by name."""
 
     users: Mapping[str, int]
     groups: Mapping[str, int]
 
     def owner(self, user: str, group: str) -> tuple[int, int]:
-        """Return the numbers of a user and a group; raises NotFoundError."""
+        """Return the IDs of a user and a group; raises NotFoundError."""
         try:
             return self.users[user], self.groups[group]
         except KeyError as error:
@@ -94,12 +94,12 @@ class Accounts(msgspec.Struct, frozen=True):
 
 
 def accounts(root: Path) -> Accounts:
-    """Return the users and groups of the host in ``root``; raises NotFoundError if it has no list of them."""
+    """Return the users and groups of the host in ``root``; raises NotFoundError if their files are missing."""
     return Accounts(_numbers(root / "etc" / "passwd"), _numbers(root / "etc" / "group"))
 
 
 def _numbers(file: Path) -> dict[str, int]:
-    """Return the numbers in passwd(5) or group(5) by name."""
+    """Return the IDs in a passwd(5) or group(5) file, by name."""
     try:
         lines = file.read_text(errors="replace").splitlines()
     except OSError as error:
@@ -109,7 +109,7 @@ def _numbers(file: Path) -> dict[str, int]:
 
 
 class Folder(msgspec.Struct, frozen=True):
-    """A directory with its owner, and the modes of itself and its files."""
+    """A directory with its owner, its mode, and the mode of its files."""
 
     path: Path
     user: str
@@ -119,7 +119,7 @@ class Folder(msgspec.Struct, frozen=True):
 
 
 def folder_of(role: str) -> Folder:
-    """Return the directory of a role, which only this role may read."""
+    """Return the path and owner of a service's directory, which only that service may read."""
     service = SERVICES[role.partition("-")[0]]
     return Folder(STATE / role, service.user, service.group)
 
@@ -132,12 +132,12 @@ TRAILS_FOLDER: Final = Folder(RUNTIME / roles.AUDIT, "keystead-module", "keystea
 
 
 def address(role: str) -> str:
-    """Return the address of a role's socket."""
+    """Return the address of a service's socket."""
     return f"unix:{RUNTIME / role / 'socket'}"
 
 
 def monitoring_address(role: str) -> str:
-    """Return the address at which a role reports health and metrics."""
+    """Return the address at which a service reports health and metrics."""
     return f"unix:{RUNTIME / (ARCHIVER if role == roles.AUDIT else role) / 'monitoring'}"
 
 
@@ -157,7 +157,7 @@ _PATHS: Final = configuring.Paths(
 
 
 class IdentityService(msgspec.Struct, frozen=True):
-    """The identity service of a host: its certificate, and the host name by which clients reach it."""
+    """The certificate of a host's identity service, and the host name that clients use for it."""
 
     known_as: str = "localhost"
     tls_cert: Path | None = None
@@ -165,19 +165,19 @@ class IdentityService(msgspec.Struct, frozen=True):
 
 
 class Choices(Settings, frozen=True, kw_only=True):
-    """What the configuration of a host depends on."""
+    """All settings from which the configuration of a production host is built."""
 
     domain: str
-    """Hexadecimal id."""
+    """The domain ID in hexadecimal."""
     region: str
     modules: Mapping[str, bool]
-    """Names of the security modules, and whether their root secrets are only in memory."""
+    """For each security module, by name, whether its root secret is only in memory."""
     devices: Mapping[str, role_configuration.HardwareSecurityModule] = {}
     """The hardware security modules, by the names of the modules that have one."""
     database: str | None = None
     """URL of a PostgreSQL database; None for SQLite."""
     password: bool = False
-    """Whether each role has the password of the database in ``PASSWORD``, or a certificate for it."""
+    """Whether each service has a password file or a client certificate for the database."""
     known_as: str = "localhost"
     """Host name by which clients reach the services."""
     object_store: str | None = None
@@ -194,22 +194,22 @@ class Choices(Settings, frozen=True, kw_only=True):
         return own_database.is_own(self.database)
 
     def repository(self, role: str) -> str:
-        """Return the repository as a role opens it."""
+        """Return the path or URL with which a service opens the repository."""
         if self.database is None:
             return str(DATABASE)
         return with_password(self.database, STATE / role if self.password else None)
 
 
 def configuration_beside(data: Path) -> Path | None:
-    """Return the folder with the configuration of the host that has a data directory; None if it is no host's."""
+    """Return the configuration directory for a production host's data directory; None for any other directory."""
     place, state = data.resolve().parts, STATE.parts[1:]
     return Path(*place[: -len(state)], *CONFIGURATION.parts[1:]) if place[-len(state) :] == state else None
 
 
 def with_password(url: str, directory: Path | None) -> str:
-    """Return the URL of a database, with the password file in a directory if there is one.
+    """Return a database URL that uses the password file in ``directory``, if one is given.
 
-    The hosts' own database takes a certificate instead.
+    The built-in cluster uses a client certificate instead.
     """
     if directory is not None and own_database.is_own(url):
         return own_database.with_certificate(directory)
@@ -218,7 +218,7 @@ def with_password(url: str, directory: Path | None) -> str:
 
 
 def without_password(url: str) -> str:
-    """Return the URL of a database as other hosts may know it."""
+    """Return a database URL without credentials, so that other hosts may see it."""
     if own_database.is_own(url):
         return own_database.URL
     parts = urlsplit(url)
@@ -228,7 +228,7 @@ def without_password(url: str) -> str:
 
 
 def configurations(choices: Choices) -> dict[str, msgspec.Struct]:
-    """Return the configuration of each role of the host."""
+    """Return the configuration of each service of the host, by name."""
     paths = replace(_PATHS, hosts=str(HOSTS)) if choices.name else _PATHS
     region = role_configuration.RegionOfKeys(
         region=choices.region,
@@ -284,7 +284,7 @@ def _root_slot(module: str, choices: Choices) -> Literal["file", "memory", "pkcs
 
 
 def _of_storage(choices: Choices) -> Choices:
-    """Return the settings for the storage service, which has a port and a copy of the certificate's key of its own."""
+    """Return the settings for the storage service, which has its own port and its own copy of the TLS key."""
     key = STORAGE_CERTIFICATE_KEY if choices.tls_key == CERTIFICATE_KEY else choices.tls_key
     return replace(choices, port=STORAGE_PORT, tls_key=key)
 
@@ -296,9 +296,9 @@ def link(
     hosts: str = "",
     reached_at: str = "",
 ) -> role_configuration.LinkConfiguration:
-    """Return the configuration of a link that offers these roles; its peers are given, or in the file ``hosts``.
+    """Return the configuration of a link that offers the given services.
 
-    ``reached_at`` is its own address, for other links.
+    Its peers are either given or listed in the file ``hosts``. ``public_address`` is where other links reach it.
     """
     return role_configuration.LinkConfiguration(
         operator_key=_PATHS.operator_key(roles.LINK),
@@ -317,7 +317,7 @@ def link(
 
 
 def _device(module: str, device: role_configuration.HardwareSecurityModule) -> role_configuration.DeviceConfiguration:
-    """Return the configuration of a device service, which has copies of the PIN and of the domain's id."""
+    """Return the configuration of a device service, which has its own copies of the PIN and the domain ID."""
     directory = STATE / roles.device_of(module)
     return configuring.device(
         module, replace(device, pin_file=str(directory / DEVICE_PIN)), directory / DEVICE_DOMAIN, _PATHS

@@ -1,4 +1,4 @@
-"""Request quotas: the rates that an operator chose, and the defaults."""
+"""Request quotas: combines the rates that an operator configured with the defaults."""
 
 from collections.abc import Iterable, Mapping
 from typing import Final
@@ -8,7 +8,7 @@ from keystead.core.operations.quotas import SHARED
 from keystead.errors import UsageError
 
 ALL: Final = "all"
-"""Stands for all quotas that are not named."""
+"""The quota name that sets the rate of every quota that is not named individually."""
 _SEE: Final = "see docs/reference/request-quotas.md"
 
 
@@ -28,22 +28,22 @@ def read(options: Iterable[str]) -> dict[str, float]:
 
 
 def rates(chosen: Mapping[str, float], front_ends: int = 1) -> dict[str, float]:
-    """Return the rate of every quota at one of several front ends that share it, in requests per second.
+    """Return each quota's rate, in requests per second, for one of several front ends that share it.
 
-    Raises UsageError for an unknown name or a wrong rate.
+    Raises UsageError for an unknown name or an invalid rate.
     """
     _require_valid(chosen)
     return {name: _rate(chosen, name, default) / front_ends for name, default in _quotas().items()}
 
 
 def shared_rate(chosen: Mapping[str, float], quota: str) -> float:
-    """Return the rate of one quota that operations share; raises as ``rates`` does."""
+    """Return the rate of one quota that several operations share; raises like ``compute_rates``."""
     _require_valid(chosen)
     return _rate(chosen, quota, SHARED[quota])
 
 
 def compute_identity_rates(chosen: Mapping[str, float]) -> dict[str, float]:
-    """Return the rates of the quotas of AWS STS and AWS IAM; raises as ``rates`` does."""
+    """Return the rates of the AWS STS and AWS IAM quotas; raises like ``compute_rates``."""
     _require_valid(chosen)
     return {name: _rate(chosen, name, default) for name, default in IDENTITY_RATES.items()}
 
@@ -64,6 +64,6 @@ def _require_valid(chosen: Mapping[str, float]) -> None:
 
 
 def _quotas() -> Mapping[str, float]:
-    from keystead.core.operations.table import QUOTAS  # noqa: PLC0415  # who chooses no quota shall not wait for it
+    from keystead.core.operations.table import QUOTAS  # noqa: PLC0415  # slow to import, and often not needed
 
     return QUOTAS

@@ -1,7 +1,7 @@
-"""Names of roles, their files and sockets in a data directory, and the roster of security modules.
+"""The names of services, the paths of their files and sockets in a data directory, and the roster of modules.
 
-The roster differs from the membership of the domain: a module runs before the domain adds it, and until after it is
-removed.
+The roster lists the security modules that run. It differs from the domain's membership: a module runs before the domain
+adds it, and until after the domain removes it.
 """
 
 import re
@@ -18,7 +18,7 @@ from keystead.host.data_directory import RUN, Place
 from keystead.host.system import HostDisk
 
 MODULES: Final = ("module-1", "module-2")
-"""Modules of the first start."""
+"""The modules of a data directory that has no roster."""
 MODULE: Final = "module"
 COORDINATOR: Final = "coordinator"
 AUTHENTICATION: Final = "authentication"
@@ -33,40 +33,40 @@ IDENTITY: Final = "identity"
 FETCHER: Final = "fetcher"
 DATABASE: Final = "database"
 DEVICE: Final = "device"
-"""Beginning of the names of device services; the rest is that of the module."""
+"""Prefix of the names of device services, which end with the number of their module."""
 DEVICE_FILE: Final = "device.toml"
 """File in a module's directory that names its hardware security module."""
 OPERATOR_KEY: Final = "operator_key"
 PERSON: Final = "operator"
-"""The operator who is a person: whoever ran the first start."""
+"""The operator name of the person who ran the first start."""
 ROOT_SLOT_FILES: Final = "root-slot-*"
-"""Pattern of the root-slot files in a module's directory."""
+"""Glob pattern of the root slot files in a module's directory."""
 ROSTER: Final = "modules.toml"
 _NAME: Final = re.compile(r"module-([1-9][0-9]{0,4})")
 
 
 def first_modules(number: int) -> tuple[str, ...]:
-    """Return the names of this many modules of a first start."""
+    """Return the names ``module-1`` to ``module-N`` for a first start."""
     return tuple(f"module-{one}" for one in range(1, number + 1))
 
 
 def is_module(name: str) -> bool:
-    """Return whether a role or service with this name is a security module."""
+    """Return whether a service name is that of a security module."""
     return _NAME.fullmatch(name) is not None
 
 
 def address(name: str) -> str:
-    """Return the address of a role's socket, relative to the directory of its region."""
+    """Return the address of a service's socket, relative to its region's directory."""
     return f"unix:{RUN / name}.sock"
 
 
 def monitoring_address(name: str) -> str:
-    """Return the address of a role's monitoring socket, relative to the directory of its region."""
+    """Return the address of a service's monitoring socket, relative to its region's directory."""
     return address(f"{name}.monitoring")
 
 
 def address_at(place: Place, name: str) -> str:
-    """Return the address of a role's socket, relative to the data directory."""
+    """Return the address of a service's socket in a region, relative to the data directory."""
     return f"unix:{place.directory / RUN / name}.sock"
 
 
@@ -86,7 +86,7 @@ def device_of(module: str) -> str:
 
 
 def read_device(file: Path) -> role_configuration.HardwareSecurityModule:
-    """Return the hardware security module that a file names, with absolute paths; raises OperatorError."""
+    """Read a file that describes a hardware security module, and make its paths absolute; raises OperatorError."""
     device = load(file, role_configuration.HardwareSecurityModule)
     folder = file.absolute().parent
     found = msgspec.structs.replace(
@@ -99,7 +99,7 @@ def read_device(file: Path) -> role_configuration.HardwareSecurityModule:
 
 
 def use_device(module: Path, device: role_configuration.HardwareSecurityModule) -> None:
-    """Have a new module keep its keys in a hardware security module."""
+    """Configure a new module to store its keys in a hardware security module."""
     HostDisk(module).write(DEVICE_FILE, dump(device).encode())
 
 
@@ -111,7 +111,7 @@ def root_slot_of(module: Path) -> Literal["file", "memory", "pkcs11"]:
 
 
 def operator_key_file(role: str) -> Path:
-    """Return the operator key file of a role, or of ``PERSON``."""
+    """Return the operator key file of a service, or of ``HUMAN_OPERATOR``."""
     return Path(role) / OPERATOR_KEY
 
 
@@ -122,7 +122,7 @@ class Roster(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def read_roster(data: Path) -> tuple[str, ...]:
-    """Return the names of the modules, by default those of the first start; raises OperatorError."""
+    """Return the names of the modules, or ``DEFAULT_MODULES`` without a roster; raises OperatorError."""
     path = data / ROSTER
     if not path.exists():
         return MODULES
@@ -140,7 +140,7 @@ def write_roster(data: Path, names: Sequence[str]) -> None:
 
 
 def new_module_name(data: Path) -> str:
-    """Return a module name that is not in use, and has no directory left from former use."""
+    """Return a module name that is unused, and for which no directory remains from earlier use."""
     taken = {*read_roster(data), *(path.name for path in data.iterdir())}
     numbers = [int(found[1]) for name in taken if (found := _NAME.fullmatch(name)) is not None]
     return f"module-{max(numbers, default=0) + 1}"

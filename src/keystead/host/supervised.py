@@ -1,6 +1,6 @@
-"""The roles that ``keystead up`` runs on a host: writes their configuration files into the data directory.
+"""Writes the configuration files of the services that ``keystead up`` runs, and describes their processes.
 
-A configuration that is written again keeps what somebody has set there, where ``keystead up`` has no option.
+When a file is rewritten, the operator's edits are preserved for fields that ``keystead up`` has no option for.
 """
 
 from collections.abc import Sequence
@@ -22,7 +22,7 @@ from keystead.host.system import HostDisk
 from keystead.host.terminal import try_print_message
 
 _PARTNERS: Final = RUN / "partners.toml"
-"""Names the domains of the host's other regions, for a region's modules."""
+"""Lists the domains of the host's other regions, for a region's modules."""
 _PATHS: Final = configuring.Paths(
     state=Path(),
     domain=DOMAIN,
@@ -32,25 +32,25 @@ _PATHS: Final = configuring.Paths(
     trail=lambda role: RUN / f"{role}.{roles.AUDIT}",
     trails=RUN / f"*.{roles.AUDIT}",
     archiver_key=Path(f"{roles.operator_key_file(roles.AUDIT)}.pub"),
-    storage_key=roles.operator_key_file(roles.CRYPTOGRAPHY),  # domains that were founded before list no other one
+    storage_key=roles.operator_key_file(roles.CRYPTOGRAPHY),  # older domains list no separate key for it
     object_store_credentials=OBJECT_STORE_KEY,
     partners=str(_PARTNERS),
 )
-"""Everything is in the directory of a region, which is the working directory of its roles."""
+"""All paths are relative to a region's directory, which is the working directory of its services."""
 
 
 class Served(msgspec.Struct, frozen=True):
-    """A region that is served, with its domain and modules."""
+    """A region that this host serves, with its domain and modules."""
 
     place: Place
     domain: str
-    """Hexadecimal id."""
+    """The domain ID in hexadecimal."""
     modules: tuple[str, ...]
     repository: str | None = None
     """URL of the PostgreSQL database with the repository; None for the SQLite file in the region's directory."""
 
     def region_of_keys(self, *, key_stores: bool = False, events: bool = False) -> role_configuration.RegionOfKeys:
-        """Return the region as roles in the data directory find it."""
+        """Return the region's configuration for services that run in the top data directory."""
         directory = self.place.directory
         return role_configuration.RegionOfKeys(
             region=self.place.region,
@@ -63,26 +63,26 @@ class Served(msgspec.Struct, frozen=True):
         )
 
     def own_region(self) -> role_configuration.RegionOfKeys:
-        """Return the region as roles in its own directory find it."""
+        """Return the region's configuration for services that run in the region's own directory."""
         return replace(self, place=Place(self.place.region, Path())).region_of_keys()
 
 
 def module_roles(name: str, plan: Plan, place: Place) -> tuple[Role, ...]:
-    """Write the configuration of a security module, and return its role, after that of its device service if any."""
+    """Write a security module's configuration, and return its process, preceded by any device service."""
     root_slot = roles.root_slot_of(place.directory / name)
     module = _role(name, roles.MODULE, configuring.module(name, root_slot, plan, _PATHS), place)
     return (device_role(name, place), module) if root_slot == "pkcs11" else (module,)
 
 
 def device_role(module: str, place: Place) -> Role:
-    """Write the configuration of a module's device service, and return its role."""
+    """Write the configuration of a module's device service, and return its process."""
     device = load(place.directory / module / roles.DEVICE_FILE, role_configuration.HardwareSecurityModule)
     configuration = configuring.device(module, device, roles.pin_file(module), _PATHS)
     return _role(roles.device_of(module), roles.DEVICE, configuration, place)
 
 
 def write_partners(regions: Sequence[Served]) -> None:
-    """Write, for the modules of each region, which domains hold the keys of the other regions."""
+    """Write the file that tells each region's modules which domains hold the keys of the other regions."""
     for one in regions:
         directory = one.place.directory
         partners = [
@@ -98,7 +98,7 @@ def write_partners(regions: Sequence[Served]) -> None:
 
 
 def coordinator_role(served: Served) -> Role:
-    """Write the configuration of a region's coordinator, and return its role."""
+    """Write the configuration of a region's coordinator, and return its process."""
     configuration = configuring.coordinator(served.own_region(), _PATHS)
     return _role(roles.COORDINATOR, roles.COORDINATOR, configuration, served.place)
 
@@ -165,14 +165,14 @@ def _list_monitoring_addresses(plan: Plan, regions: Sequence[Served]) -> dict[st
 
 
 def role_name(name: str, place: Place) -> str:
-    """Return the role's name in messages, which has the region unless it is the first."""
+    """Return a process's name for messages, which includes the region unless it is the first."""
     return name if place.is_first else f"{place.region}/{name}"
 
 
 def _role(name: str, kind: str, configuration: msgspec.Struct, place: Place) -> Role:
     path = RUN / f"{name}.toml"
     configuration = _apply_edits(configuration, place.directory / path)
-    # Replaced atomically: the running process reads it again and again.
+    # Replaced atomically: the running process reloads it periodically.
     HostDisk(place.directory / RUN).write(path.name, dump(configuration).encode())
     listener = getattr(configuration, "listener", None)
     sockets = {roles.METRICS: RUN / f"{name}.monitoring.sock"}  # it has no other Unix socket
@@ -187,12 +187,12 @@ def _role(name: str, kind: str, configuration: msgspec.Struct, place: Place) -> 
 
 
 def _apply_edits(generated: Configuration, path: Path) -> Configuration:
-    """Return a new configuration with what somebody has set in the file of the last start."""
+    """Return a generated configuration with the operator's edits from the file of the previous start."""
     if not path.exists():
         return generated
     try:
         former = load(path, type(generated))
     except OperatorError as error:  # keys must be usable even so
-        try_print_message(f"{error.problem}; it was written again, without what you had set there")
+        try_print_message(f"{error.problem}; the file was regenerated without your edits")
         return generated
     return keep_edits(generated, former)

@@ -1,4 +1,4 @@
-"""The host's clock, disk and append-only log, as ``core.ports`` describes them."""
+"""The host's clock, disk and append-only log: implementations of the protocols in ``core.ports``."""
 
 import fcntl
 import os
@@ -18,11 +18,11 @@ _FILE_MODE: Final = 0o600
 _PUBLIC_MODE: Final = 0o644
 _DIRECTORY_MODE: Final = 0o700
 _ROOM: Final = 1024 * 1024
-"""Bytes by which a log file is extended in advance."""
+"""A log file is extended by this much ahead of its data."""
 
 
 def sync_names(directory: Path) -> None:
-    """Make the names in a directory durable."""
+    """Make the entries of a directory durable."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
@@ -42,14 +42,14 @@ class HostClock:
         return time.monotonic()
 
     def processor(self) -> float:
-        """Return the processor time of this thread. Takes longer than the other clocks."""
+        """Return the CPU time of this thread in seconds. Slower to read than the other clocks."""
         return time.thread_time()
 
 
 def demanded() -> float:
-    """Return for how many seconds the main thread has used a processor core so far, or waited for one.
+    """Return how long the main thread has run on a CPU, or waited for one, in total.
 
-    That shows whether it has more work than it can do, also where a quota limits it (proc(5), ``schedstat``).
+    This shows whether it has more work than it can handle, even under a CPU quota (proc(5), ``schedstat``).
     """
     try:
         used, waited, _ = _SCHEDULED.read_text().split()
@@ -59,16 +59,16 @@ def demanded() -> float:
 
 
 class HostDisk:
-    """Files in one directory, each replaced atomically and durably.
+    """The files in one directory, each of which is replaced atomically and durably.
 
-    They are readable for this user alone, unless they are public. After a failed sync the same file is never synced
-    again: the next ``write`` creates a new one.
+    Only this user can read them, unless they are public. After a failed sync, the same file is never synced again: the
+    next ``write`` creates a new one.
     """
 
     def __init__(self, directory: Path, *, public: bool = False, writer: str = "") -> None:
-        """Use this directory; ``hold`` and ``write`` create it if necessary.
+        """Use this directory, which is created when it is first locked or written to.
 
-        If several processes write the same files without ``hold``, each needs its own name as the ``writer``.
+        If several processes write the same files without the lock, each needs its own ``writer`` name.
         """
         self._directory = directory
         self._unfinished = f".{writer}.new" if writer else ".new"
@@ -91,7 +91,7 @@ class HostDisk:
                 "stop the process that uses it, or choose another directory",
                 may_pass=True,
             ) from None
-        self._held = opened  # only now: it may be this very object that holds the lock
+        self._held = opened  # set only on success: this object may already hold the lock
 
     def release(self) -> None:
         """Release the lock."""
@@ -112,7 +112,7 @@ class HostDisk:
             self._fill(temporary, content)
         except OSError as error:
             with suppress(OSError):
-                temporary.unlink()  # makes room on a full disk
+                temporary.unlink()  # frees space on a full disk
             raise FileUnchanged(*error.args) from error
         with durable(Step.FILE_REPLACEMENT):
             temporary.rename(self._directory / name)
@@ -156,15 +156,15 @@ class HostLog:
         self._list()
         self._file = -1
         self._number = 0
-        """Of the open file."""
+        """Number of the open file."""
         self._end = 0
         """Bytes of data in the file."""
         self._room = 0
-        """Bytes allocated to the file."""
+        """Bytes allocated to the open file."""
 
     def _list(self) -> None:
         self._sizes = _log_files(self._directory)
-        """Size of each file by its number, ascending. There may be too many to list them again and again."""
+        """Size of each file by its number, ascending. Cached, because there may be too many files to list each time."""
         self._total = sum(self._sizes.values())
 
     def newest(self) -> int:
@@ -217,7 +217,7 @@ class HostLog:
         self._end = end
 
     def go_on(self, number: int, end: int) -> None:
-        """Append to the newest file after this byte from now on, whoever began it."""
+        """Continue appending to the newest file at offset ``end``, whichever process created it."""
         with _disk_errors():
             if number != self._number or self._file < 0:
                 self.leave()
@@ -225,7 +225,7 @@ class HostLog:
             self._end, self._room = end, os.fstat(self._file).st_size
 
     def close(self) -> None:
-        """Close the file; truncate unused room and the remains of a failed ``append``."""
+        """Close the file, truncating its preallocated space and any remains of a failed ``append``."""
         if self._file >= 0:
             os.ftruncate(self._file, self._end)
             os.fsync(self._file)
@@ -233,7 +233,7 @@ class HostLog:
             self.leave()
 
     def leave(self) -> None:
-        """Close the file as it is, because others may go on with it."""
+        """Close the file unchanged, because other processes may continue to append to it."""
         if self._file >= 0:
             os.close(self._file)
             self._file = -1

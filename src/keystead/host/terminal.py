@@ -1,10 +1,11 @@
-"""Lines for the person at the terminal, also from processes that the supervisor runs, and exit statuses.
+"""Terminal output for commands and supervised processes, and the exit statuses of commands.
 
-All that commands print goes through here or through ``admin.rich_console``. Lines often contain what others wrote, such
-as names and errors of servers. So what could control a terminal is escaped, and no line can contain another one.
+Everything that commands print goes through this module or ``admin.output.rich_console``. Lines often contain untrusted
+text, such as names and server errors. Terminal control characters are therefore escaped, and no line can contain a line
+break.
 
-A role that cannot start writes the reason to a pipe that its supervisor reads: the exit status does not tell a refusal
-from a crash.
+A service that cannot start writes the reason to a pipe that its supervisor reads, because the exit status cannot
+distinguish a startup error from a crash.
 """
 
 import os
@@ -26,7 +27,7 @@ _OUTPUT: Final = 1
 _ERRORS: Final = 2
 _TERMINAL: Final = Path("/dev/tty")
 _MOST: Final = 4096
-"""Bytes that a pipe accepts atomically, at least (pipe(7))."""
+"""A pipe accepts at least this many bytes atomically (pipe(7))."""
 
 
 def print_message(line: str, *further: str) -> None:
@@ -36,9 +37,9 @@ def print_message(line: str, *further: str) -> None:
 
 
 def tell_person(line: str, *further: str) -> bool:
-    """Write a message to the terminal, wherever standard error goes; return whether somebody can read it.
+    """Write a message to the terminal, even if standard error is redirected; return whether a user can see it.
 
-    AWS clients show nothing of what a ``credential_process`` writes, unless it fails.
+    AWS clients hide the output of a ``credential_process`` unless it fails.
     """
     with suppress(OSError), _TERMINAL.open("w") as terminal:
         terminal.write(_message(line, *further))
@@ -71,12 +72,12 @@ def stream(lines: Iterable[str]) -> bool:
 
 
 def is_interactive() -> bool:
-    """Whether a person is at a terminal, and no program captures the output."""
+    """Return whether a user is at a terminal, and no program captures the output."""
     return sys.stdin.isatty() and sys.stdout.isatty() and sys.stderr.isatty()
 
 
 def confirm(question: str) -> bool | None:
-    """Ask the person at the terminal to type yes; return None if there is nobody to ask."""
+    """Ask the user to type yes; return None if standard input is not a terminal."""
     if not sys.stdin.isatty():
         return None
     sys.stderr.write(f"{printable(question)} Type yes: ")
@@ -120,7 +121,7 @@ def _try_to_write(descriptor: int, text: str) -> None:
 
 
 def error_kind(cause: errors.PeerUnavailable | errors.Refusal) -> type[errors.OperatorError]:
-    """Return the kind of OperatorError for an unreachable peer or a refusal."""
+    """Return the OperatorError subclass for an unreachable peer or a rejected request."""
     return errors.UnreachableError if isinstance(cause, errors.PeerUnavailable) else errors.ForbiddenError
 
 
@@ -131,7 +132,7 @@ class _Refusal(msgspec.Struct, frozen=True, array_like=True):
 
 
 def unusable_file(error: OSError) -> errors.OperatorError:
-    """Return the error for a file that cannot be used."""
+    """Return the OperatorError for a file that cannot be used."""
     problem = f"cannot use {error.filename}: {error.strerror}" if error.filename else str(error)
     return errors.OperatorError(
         problem, "check that it exists, that this user may use it, and that the disk is not full"
@@ -139,14 +140,14 @@ def unusable_file(error: OSError) -> errors.OperatorError:
 
 
 def report_refusal(descriptor: int, error: errors.OperatorError) -> None:
-    """Write why this process cannot start, if the supervisor still reads."""
+    """Write why this process cannot start to the supervisor's pipe, if the supervisor is still reading."""
     content = msgspec.json.encode(_Refusal(error.problem, error.next_step, error.may_pass))
     with suppress(OSError):
         os.write(descriptor, content)
 
 
 def read_refusal(descriptor: int) -> errors.OperatorError | None:
-    """Return why a role could not start; None if it did not write a reason. Never blocks."""
+    """Return why a service could not start; None if it reported no reason. Never blocks."""
     os.set_blocking(descriptor, False)
     try:
         content = msgspec.json.decode(os.read(descriptor, _MOST), type=_Refusal)
@@ -170,10 +171,10 @@ class Exit(IntEnum):
 MEANINGS: Final[Mapping[Exit, str]] = MappingProxyType(
     {
         Exit.DONE: "success",
-        Exit.FAILED: "any failure without a status of its own, such as a role that cannot start",
+        Exit.FAILED: "any failure without a status of its own, such as a service that cannot start",
         Exit.USAGE: "the command line is wrong; nothing was done",
         Exit.REFUSED: "a rule forbids it, or the evaluated request is denied; nothing was changed",
-        Exit.UNREACHABLE: "a module, the coordinator, the service or an agent does not answer",
+        Exit.UNREACHABLE: "a module, the coordinator, the service or an agent does not respond",
         Exit.NOT_FOUND: "something that you named does not exist, or cannot be read",
         Exit.WAITING: "not finished yet: something or somebody else must act first",
     }

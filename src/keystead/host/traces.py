@@ -1,4 +1,4 @@
-"""Whether the environment variables of OpenTelemetry ask for traces, and whether its packages are installed."""
+"""Checks whether the OpenTelemetry environment variables enable tracing, and whether its packages are installed."""
 
 from collections.abc import Mapping
 from importlib.util import find_spec
@@ -11,24 +11,24 @@ _PACKAGES: Final = ("opentelemetry-sdk", "opentelemetry-exporter-otlp-proto-http
 
 
 def are_wanted(environment: Mapping[str, str]) -> bool:
-    """Whether there is an endpoint for traces, or OTLP is chosen, whose default endpoint is on this host."""
+    """Return whether a trace endpoint is set, or OTLP is selected, whose default endpoint is on this host."""
     exporter = environment.get("OTEL_TRACES_EXPORTER", "")
     is_disabled = environment.get("OTEL_SDK_DISABLED", "").lower() == "true" or exporter == "none"
     return not is_disabled and (exporter == "otlp" or any(environment.get(name) for name in _ENDPOINTS))
 
 
 def missing_packages(environment: Mapping[str, str]) -> str:
-    """Return why traces that are wanted will not be sent; empty if they are not wanted, or can be sent."""
+    """Return a warning if tracing is enabled but its packages are missing; otherwise an empty string."""
     return not_installed() if are_wanted(environment) and not _is_installed() else ""
 
 
 def not_installed() -> str:
-    """Return why no traces are sent without the packages, and how to install them."""
+    """Return a message that traces are not sent, with the command that installs the packages."""
     return f"no traces are sent, because OpenTelemetry is not installed: run {installation('traces', *_PACKAGES)}"
 
 
 def _is_installed() -> bool:
     try:
         return find_spec("opentelemetry.sdk") is not None and find_spec("opentelemetry.exporter.otlp") is not None
-    except ModuleNotFoundError:  # not even the package above it
+    except ModuleNotFoundError:  # the parent package is missing too
         return False

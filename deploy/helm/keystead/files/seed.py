@@ -1,7 +1,7 @@
-"""Prepare a pod for its role: seed.py POD SOURCE TARGET [SOURCE TARGET]...
+"""Prepare a pod for its service: seed.py POD SOURCE TARGET [SOURCE TARGET]...
 
-The first files, whose paths begin with SOURCE, are copied to the volume TARGET. HOST in it stands for the name of this
-host. A volume that was filled once is left as it is: a module replaces its keys and destroys the former ones, which
+The initial files, whose paths begin with SOURCE, are copied to the volume TARGET. HOST in a path stands for the name of
+this host. A volume that has been seeded is left unchanged: a module replaces its keys and destroys the old ones, which
 must not come back.
 """
 
@@ -88,8 +88,8 @@ pod, *paths = sys.argv[1:]
 host = pod.removesuffix("-0")  # the first pod has the name of its workload
 role = host.removeprefix("keystead-")
 component = role.rstrip("-0123456789")
-# A module offers its audit trail in "audit". "archiver" and "events" are for the sockets of who reads it. In "fetcher",
-# the authentication service asks for keys of identity providers.
+# A module offers its audit trail in "audit". "archiver" and "events" hold the sockets of its readers. In "fetcher",
+# the authentication service requests the keys of identity providers.
 for name in {component, role, "link", "audit", "archiver", "events", "fetcher", "metrics"}:
     (RUNTIME / name).mkdir(exist_ok=True)
     (RUNTIME / name).chmod(0o770)

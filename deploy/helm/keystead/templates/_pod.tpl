@@ -29,7 +29,7 @@ capabilities: {drop: [ALL]}
 {{- end }}
 {{- end }}
 
-{{/* A container is ready if it can do its job, and restarted only if it does not answer. */}}
+{{/* A container is ready if it can do its job, and is restarted only if it does not respond. */}}
 {{- define "keystead.liveness" -}}
 livenessProbe:
   exec: {command: [keystead, health, --live, --config, {{ . }}]}
@@ -40,13 +40,13 @@ livenessProbe:
 {{- end }}
 
 {{/*
-A pod with one role and the link that joins it with the others. Call with a dict of
+A pod with one service and the link that connects it to the others. Call with a dict of
 root, component, user, group, resources, annotations, env, antiAffinity,
-claim (which of the volumes "state" and "domain" is lasting),
+claim (which of the volumes "state" and "domain" is persistent),
 hosts (names of all pods of the workload, if each one has files of its own; otherwise the name of the workload),
 places (where the configurations of these pods have the volume "state"),
 and for a service that clients reach: port, portName, and certificate (its secret).
-The users and groups are those of src/keystead/host/production.py.
+User and group IDs come from src/keystead/host/config/service_table.py.
 The first container finds out which configuration is for this pod, and names it role.toml and link.toml.
 */}}
 {{- define "keystead.pod" -}}
@@ -132,7 +132,7 @@ spec:
         - {name: link, mountPath: /volumes/link}
         - {name: sockets, mountPath: /run/keystead}
     - name: link
-      restartPolicy: Always # it runs beside the role, and ends after that has answered its last request
+      restartPolicy: Always # a sidecar, which stops after the service has sent its last response
       image: {{ .root.Values.image }}
       imagePullPolicy: {{ .root.Values.imagePullPolicy }}
       securityContext:
@@ -145,7 +145,7 @@ spec:
           {{- /* The next module is only restarted once this one has the domain keys of the others. */}}
           command: [keystead, health, --config, /run/keystead/link.toml{{ if eq .component "module" }}, --newest-domain{{ end }}]
         {{- if .claim }}
-        # Other pods cannot reach this one for the 30 seconds in which name servers remember its former address.
+        # Other pods cannot reach this one for the 30 seconds in which name servers cache its previous address.
         initialDelaySeconds: 35
         {{- end }}
         periodSeconds: 20
@@ -173,7 +173,7 @@ spec:
       env: {{- toYaml $env | nindent 8 }}
       {{- if .port }}
       ports: [{name: {{ .portName }}, containerPort: {{ .port }}}]
-      # It takes requests until everybody knows that the pod leaves. The image has no shell.
+      # The service accepts requests until the cluster knows that the pod is terminating. The image has no shell.
       lifecycle:
         preStop: {exec: {command: [/opt/keystead/bin/python, -c, import time; time.sleep(5)]}}
       readinessProbe:
@@ -203,7 +203,7 @@ spec:
         {{- if ne .component "module" }}
         - {name: domain, mountPath: /var/lib/keystead/domain}
         {{- end }}
-        {{- if eq .component "coordinator" }}{{/* its own folder is in memory, but evidence must outlive the pod */}}
+        {{- if eq .component "coordinator" }}{{/* its own directory is in memory, but evidence must outlive the pod */}}
         - {name: domain, mountPath: /var/lib/keystead/coordinator/journal, subPath: journal}
         {{- end }}
         {{- if $hasDatabase }}
@@ -213,7 +213,7 @@ spec:
         - {name: tls, mountPath: /etc/keystead-tls, readOnly: true}
         {{- end }}
     {{- if .archiver }}
-    # A user of its own, that sees its own files and the socket for the audit trail alone. The pod is ready without it.
+    # Runs as a separate user, and sees only its own files and the audit trail's socket. The pod is ready without it.
     - name: archiver
       image: {{ .root.Values.image }}
       imagePullPolicy: {{ .root.Values.imagePullPolicy }}
@@ -232,7 +232,7 @@ spec:
         - {name: sockets, mountPath: /run/keystead/archiver, subPath: archiver}
     {{- end }}
     {{- if .events }}
-    # A user of its own, like the archiver. The link of the pod offers its socket to front ends.
+    # Runs as a separate user, like the archiver. The link of the pod offers its socket to front ends.
     - name: events
       image: {{ .root.Values.image }}
       imagePullPolicy: {{ .root.Values.imagePullPolicy }}
@@ -250,7 +250,7 @@ spec:
         - {name: sockets, mountPath: /run/keystead/events, subPath: events}
     {{- end }}
     {{- if and (eq .component "authentication") .root.Values.fetcher.enabled }}
-    # A user of its own, that sees no file of the authentication service and no socket but its own.
+    # Runs as a separate user, and sees no file of the authentication service and no socket but its own.
     - name: fetcher
       image: {{ .root.Values.image }}
       imagePullPolicy: {{ .root.Values.imagePullPolicy }}
@@ -343,7 +343,7 @@ metadata:
   labels: {{- include "keystead.labels" $ | nindent 4 }}
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true # links and roles authenticate each other, and find out themselves who is ready
+  publishNotReadyAddresses: true # links and services authenticate each other, and check readiness themselves
   selector: {statefulset.kubernetes.io/pod-name: keystead-{{ $.component }}-{{ add $index $.start }}}
   ports: [{name: link, port: 7601}]
 ---
@@ -374,7 +374,7 @@ spec:
         {{- end }}
         resources: {requests: {storage: {{ .storage.size }}}}
 ---
-# Nodes are drained so that all pods but one go on serving.
+# Nodes are drained so that all pods but one keep serving.
 {{ include "keystead.budget" . }}
 {{- end }}
 

@@ -82,7 +82,7 @@ spec:
               command:
                 - /opt/keystead/bin/python
                 - /seed/program/seed.py
-                - keystead-cryptography # whose link can bring the domain's documents
+                - keystead-cryptography # whose link can supply the domain's documents
                 {{- range $kept }}
                 - /seed/{{ . }}/
                 - /data/{{ . }}
@@ -112,7 +112,7 @@ spec:
                 - {name: link, mountPath: /volumes/link}
                 - {name: sockets, mountPath: /run/keystead}
             - name: link
-              restartPolicy: Always # it runs beside the next containers
+              restartPolicy: Always # a sidecar of the next containers
               image: {{ .Values.image }}
               imagePullPolicy: {{ .Values.imagePullPolicy }}
               securityContext:

@@ -1,5 +1,5 @@
 {{- if .Values.networkPolicy.enabled }}
-# Pods speak to each other through links alone, and look up names.
+# Pods communicate with each other only through links, and may use DNS.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,4 +1,4 @@
-{{- /* What would stop pods that cannot start again. Only Helm with a cluster finds it, "helm template" does not. */}}
+{{- /* Rejects changes that would stop pods which cannot start again. These checks need a cluster, so "helm template" skips them. */}}
 {{- with (lookup "v1" "ConfigMap" .Release.Namespace "keystead-configuration").data }}
 {{- $configured := . }}
 {{- $modules := 0 }}
@@ -22,7 +22,7 @@
 {{- end }}
 {{- end }}
 
-{{- /* Last, because upgrade-from-0.2 goes on if this is the only objection. The claims outlive "helm uninstall". */}}
+{{- /* Last, because upgrade-from-0.2 continues if this is the only failed check. The claims outlive "helm uninstall". */}}
 {{- range $number := untilStep 1 (int (add1 .Values.modules.count)) 1 }}
 {{- $name := printf "keystead-module-%d" $number }}
 {{- $former := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "state-%s-0" $name) }}

@@ -1,5 +1,5 @@
-"""What ``keystead up`` runs.
+"""The supervisor that ``keystead up`` runs.
 
-The ``watchdog`` is the outermost process, and restarts the supervisor. The supervisor's ``recipe`` founds a domain at
-the ``first_start``, and keeps the roles running as its ``children``.
+``watchdog`` is the outermost process, and restarts the supervisor. The supervisor's entry point, ``main``, creates a
+domain if necessary (``first_start``), and keeps the services running as child processes (``children``).
 """

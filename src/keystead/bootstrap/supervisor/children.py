@@ -1,4 +1,4 @@
-"""Runs the roles of one host as child processes, restarts those that end, and stops all in order.
+"""Runs the services of one host as child processes, restarts any that exit, and stops them in order.
 
 The kernel kills the children when this process dies (PR_SET_PDEATHSIG).
 """
@@ -23,13 +23,11 @@ from keystead.host.plan import Role
 from keystead.host.terminal import read_refusal
 
 FIRST: Final = 0.01
-"""Seconds before the first restart."""
 LONGEST: Final = 5.0
-"""Most seconds between two restarts."""
 LONGEST_REFUSED: Final = 60.0
-"""Most seconds between two restarts of a role that needs a person's help to start."""
+"""Maximum delay between restarts of a service that cannot start until an operator acts."""
 STEADY: Final = 5.0
-"""Seconds after which a process counts as up, so that the next wait is short again."""
+"""After this uptime a process counts as stable, and its restart delay is reset."""
 COMMAND: Final = (sys.executable, "-P", "-m", "keystead")
 """With ``-P``, Python imports nothing from the current directory, which is the data directory."""
 _PR_SET_PDEATHSIG: Final = 1
@@ -56,13 +54,13 @@ class _Supervised(msgspec.Struct, eq=False):
     role: Role
     process: asyncio.subprocess.Process | None = None
     refusal: OperatorError | None = None
-    """Why the last start failed, if a person has to act."""
+    """Why the last start failed, if an operator has to act."""
 
 
 def bound_to_parent(number: signal.Signals, parent: int) -> None:
-    """Have the kernel signal this process when its parent dies; runs in the child before exec.
+    """Make the kernel signal this process when its parent dies. Runs in the child before exec.
 
-    If the parent has died already, the process exits.
+    If the parent is already dead, the process exits.
     """
     _LIBC.prctl(_PR_SET_PDEATHSIG, number, 0, 0, 0)
     if os.getppid() != parent:
@@ -75,33 +73,33 @@ def adopt_orphans() -> None:
 
 
 class Supervisor:
-    """Keeps roles running until it is stopped. It belongs to one event loop."""
+    """Keeps processes running until it is stopped. It belongs to one event loop."""
 
     def __init__(self, report: Callable[[str], None], randomness: Randomness) -> None:
-        """Take the function that reports a role's end at the terminal, and the randomness for jitter.
+        """Create a supervisor. ``report`` prints a message when a process exits, and must not raise.
 
-        ``report`` must not raise.
+        ``randomness`` adds jitter to restart delays.
         """
         self._report = report
         self._randomness = randomness
         self._running: list[tuple[_Supervised, asyncio.Task[None]]] = []
         self.refusal: asyncio.Future[OperatorError] = asyncio.get_running_loop().create_future()
-        """Set when the service cannot start without a person's help.
+        """Set when Keystead cannot start until an operator acts.
 
-        After it is cancelled, such roles are only reported and retried.
+        After this future is cancelled, such failures are only reported and retried.
         """
 
     def add(self, role: Role) -> None:
-        """Start a role and keep it running; roles added later are stopped earlier."""
+        """Start a process and keep it running. Processes are stopped in the reverse order of their addition."""
         supervised = _Supervised(role)
         self._running.append((supervised, asyncio.create_task(self._keep(supervised))))
 
     def not_listening(self) -> list[str]:
-        """Return the names of the roles that do not listen."""
+        """Return the names of the processes that do not accept connections yet."""
         return [supervised.role.name for supervised, _ in self._running if not _listens(supervised.role)]
 
     async def remove(self, name: str) -> None:
-        """Stop a role, and return when it has ended."""
+        """Stop a process, and wait until it has exited."""
         for running in [running for running in self._running if running[0].role.name == name]:
             self._running.remove(running)
             supervised, keeper = running
@@ -110,7 +108,7 @@ class Supervisor:
             await _stop(supervised)
 
     async def stop(self) -> None:
-        """Stop every role, the newest first, and return when all have ended."""
+        """Stop all processes, newest first, and wait until they have exited."""
         for _, keeper in self._running:
             keeper.cancel()
         await asyncio.gather(*(keeper for _, keeper in self._running), return_exceptions=True)
@@ -126,7 +124,7 @@ class Supervisor:
             started, longest, is_new = loop.time(), LONGEST, True
             try:
                 refusal = await _run_process(supervised)
-            except Exception as error:  # noqa: BLE001  # such as too many processes: no error may end the supervision of a role
+            except Exception as error:  # noqa: BLE001  # e.g. too many processes: no error may end the supervision
                 what = f"cannot be started ({type(error).__name__}: {error}) and is tried again"
             else:
                 what = f"ended ({_ending(supervised)}) and is started again"
@@ -142,7 +140,7 @@ class Supervisor:
             await asyncio.sleep(restarts.wait_after(ran, longest) * (1 + self._randomness.token(1)[0] / 256))
 
     def _refused(self, supervised: _Supervised, refusal: OperatorError) -> None:
-        """Fail the start of the service, unless another role of the group can still serve."""
+        """Fail the whole start, unless another process of the same group can still serve."""
         supervised.refusal = refusal
         group = supervised.role.group
         others = [other for other, _ in self._running if group is not None and other.role.group == group]
@@ -158,7 +156,7 @@ def _ending(supervised: _Supervised) -> str:
 
 
 def _listens(role: Role) -> bool:
-    """Return whether a role accepts connections; a paused process does."""
+    """Return whether a process accepts connections; a suspended process does."""
     if role.socket is None:
         return True
     with socket.socket(socket.AF_UNIX) as end:
@@ -173,7 +171,7 @@ def _listens(role: Role) -> bool:
 
 
 async def _run_process(supervised: _Supervised) -> OperatorError | None:
-    """Run a role's process to its end; return why it could not start, if it reported that."""
+    """Run a process until it exits, and return its startup error if it reported one."""
     read_end, write_end = os.pipe()
     try:
         try:
@@ -198,10 +196,10 @@ async def _start(role: Role, write_end: int) -> asyncio.subprocess.Process:
             pass_fds=(*role.inherited, write_end) if is_ours else role.inherited,
             env=role.environment,
             cwd=role.directory,
-            # SIGKILL instead of SIGTERM: the next supervisor starts the same roles, and the old ones must be gone.
-            # Whatever was acknowledged is durable.
+            # SIGKILL instead of SIGTERM: the next supervisor starts the same services, and the old ones must be gone.
+            # Every acknowledged change is already durable.
             preexec_fn=partial(bound_to_parent, signal.SIGKILL, os.getpid()),
-            # Ctrl-C in a terminal signals the whole foreground group; the roles must be stopped in order instead.
+            # Ctrl-C in a terminal signals the whole foreground group; the services must stop in order instead.
             start_new_session=True,
         )
 

@@ -1,7 +1,6 @@
-"""The first start of a region: founds its domain, and creates the root user with the first region.
+"""The first start of a region: creates its domain, and for the first region also the root user.
 
-An interrupted first start is removed and repeated. That loses nothing, since nobody has credentials before it is
-complete.
+An interrupted first start is deleted and repeated. No data is lost, because nobody has credentials until it completes.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -35,7 +34,6 @@ from keystead.transport.coordinator_client import install
 from keystead.transport.module_client import ModuleClient, running
 
 APPROVAL_LIFE: Final = 3_600_000
-"""Milliseconds for which the request for the first domain key is valid."""
 _OF_PEOPLE: Final = frozenset({Permission.GOVERN})
 _PERMISSIONS: Final = {
     **{role: frozenset({permission}) for role, permission in PERMISSIONS.items()},
@@ -46,7 +44,7 @@ _OF_ALL_REGIONS: Final = frozenset({roles.AUTHENTICATION, roles.CRYPTOGRAPHY})
 
 
 class Founder(msgspec.Struct, frozen=True):
-    """An operator in the genesis."""
+    """An operator listed in the genesis, with its private key."""
 
     name: str
     key: OperatorKey
@@ -65,10 +63,10 @@ async def found_domain(
     randomness: Randomness,
     quorum: int | None = None,
 ) -> bytes:
-    """Return a genesis that all modules and founders signed, and that all modules adopted.
+    """Return a genesis that all modules and founders have signed, and that all modules have adopted.
 
-    ``modules`` are blank modules by name. ``pin`` writes the domain's id into their configuration before they sign.
-    ``quorum`` is how many people have to sign a change, by default all.
+    ``modules`` are clients of blank modules, by name. ``pin`` writes the domain ID into their configuration before they
+    sign. ``quorum`` is the number of people who must sign a change; by default all of them.
     """
     members = [_member(name, await client.control(messages.Identify())) for name, client in modules.items()]
     body = genesis.encode_body(
@@ -89,14 +87,14 @@ async def found_domain(
     genesis.verify_genesis(encoded)
     for client in modules.values():
         if not isinstance(await client.control(messages.AdoptGenesis(encoded)), messages.Ingested):
-            raise FormatError("a module answered something else than that it adopted the genesis")
+            raise FormatError("unexpected response from a module: it did not confirm that it adopted the genesis")
     return encoded
 
 
 async def propose_first_key(
     module: ModuleClient, encoded_genesis: bytes, founders: tuple[Founder, ...], clock: Clock, randomness: Randomness
 ) -> bytes:
-    """Have a module make the domain token of version 1, which adds the first domain key; return it for installation."""
+    """Have a module create domain token version 1, which adds the first domain key; return it for installation."""
     state = genesis.verify_genesis(encoded_genesis)
     request = change_request.CODEC.encode(
         ChangeRequest(state.domain, state.domain, AddDomainKey(), clock.now() + APPROVAL_LIFE, randomness.token(16))
@@ -111,12 +109,12 @@ async def propose_first_key(
     )
     answer = await module.control(messages.Propose(change_request.APPROVED_CODEC.encode(approved)))
     if not isinstance(answer, messages.Proposed):
-        raise FormatError("the module answered something else than a domain token")
+        raise FormatError("unexpected response from the module: expected a domain token")
     return answer.token
 
 
 def _rules(founders: tuple[Founder, ...], quorum: int | None) -> Rules:
-    """Return the rules: constitutional changes need a quorum of the people who govern, routine ones any operator."""
+    """Return the rules: constitutional changes need a quorum of human operators, routine ones any one governor."""
     governors = {founder.operator().id: founder for founder in founders if Permission.GOVERN in founder.permissions}
     people = tuple(sorted(id_ for id_, founder in governors.items() if founder.permissions == _OF_PEOPLE))
     everyone = KOfOperators(1, tuple(sorted(governors)))
@@ -129,13 +127,13 @@ def _rules(founders: tuple[Founder, ...], quorum: int | None) -> Rules:
 
 def _member(name: str, answer: messages.Answer) -> Member:
     if not isinstance(answer, messages.PublicIdentity):
-        raise FormatError("the module answered something else than its identity")
+        raise FormatError("unexpected response from the module: expected its identity")
     return Member.of(name, IdentityPublic(ed25519=answer.ed25519, mldsa65=answer.mldsa65), answer.sealing, answer.slot)
 
 
 def _signature(answer: messages.Answer) -> bytes:
     if not isinstance(answer, messages.Signed):
-        raise FormatError("the module answered something else than its signature")
+        raise FormatError("unexpected response from the module: expected its signature")
     return answer.signature
 
 
@@ -148,13 +146,13 @@ class RunsRoles(Protocol):
     """Starts processes and keeps them running."""
 
     def add(self, role: Role, /) -> None:
-        """Start a role."""
+        """Start a process."""
 
 
 async def prepare_database(url: str, place: Place) -> None:
-    """Create the schema in a region's database, and remove what an interrupted first start of this region left there.
+    """Create the schema in a region's database, and remove anything left by this region's interrupted first start.
 
-    Raises ForbiddenError if others use the database, and OperatorError if it cannot be used.
+    Raises ForbiddenError if another installation uses the database, and OperatorError if it is unusable.
     """
     founded = place.directory / DOMAIN / GENESIS
     try:
@@ -170,9 +168,9 @@ async def prepare_database(url: str, place: Place) -> None:
 async def first_start(
     plan: Plan, place: Place, supervisor: RunsRoles, network: Network, randomness: Randomness
 ) -> Installation:
-    """Found a region's domain, and leave its modules and coordinator running with version 1.
+    """Create a region's domain, and leave its modules and coordinator running at domain version 1.
 
-    There is no time limit here, because processes start slowly on a busy host: the caller sets one.
+    The caller sets the timeout, because processes start slowly on a busy host.
     """
     modules = roles.first_modules(plan.modules)
     _start_modules(modules, plan, place, supervisor)
@@ -255,13 +253,13 @@ def _start_modules(names: Sequence[str], plan: Plan, place: Place, supervisor: R
 
 
 def _pin(place: Place, module: str, domain: str) -> None:
-    """Write the only domain that a module will ever join."""
+    """Record the only domain that a module will ever join."""
     file = place.directory / roles.pin_file(module)
     system.HostDisk(file.parent).write(file.name, domain.encode())
 
 
 def _founder(name: str, plan: Plan, place: Place, randomness: Randomness) -> Founder:
-    """Return a service with its operator key; one of all regions uses the key from the first region."""
+    """Return a service with its operator key. A service that all regions share uses the first region's key."""
     path = roles.operator_key_file(name) if name in _OF_ALL_REGIONS else place.directory / roles.operator_key_file(name)
     # Other hosts know a link by the name of its host.
     known_as = plan.name if name == roles.LINK else name
@@ -269,7 +267,7 @@ def _founder(name: str, plan: Plan, place: Place, randomness: Randomness) -> Fou
 
 
 def key_of_service(path: Path, name: str, randomness: Randomness) -> OperatorKey:
-    """Return the key in a file; create it, and the public key beside it, if there is none."""
+    """Return the operator key in a file. If there is none, create it, with its public key beside it."""
     if path.exists():
         return OperatorKey.load(path.read_bytes())
     key = OperatorKey.generate(randomness, f"keystead {name}")
@@ -280,7 +278,7 @@ def key_of_service(path: Path, name: str, randomness: Randomness) -> OperatorKey
 
 
 def _root_credentials(plan: Plan, place: Place, randomness: Randomness) -> endpoint.RootCredentials | None:
-    """Return the root user's access key, which is created with the first region."""
+    """Return the root user's access key, creating it if this is the first region."""
     if not place.is_first:
         return endpoint.read_credentials(Path(plan.data))
     credentials = SealedCredentials(system.HostDisk(Path(roles.AUTHENTICATION)), randomness)

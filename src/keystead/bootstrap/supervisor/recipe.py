@@ -1,4 +1,4 @@
-"""The recipe of the supervisor: starts every role, after a first start if necessary, until a signal stops it."""
+"""The supervisor's entry point: does a first start if necessary, then runs all services until a signal arrives."""
 
 import asyncio
 import os
@@ -28,30 +28,29 @@ from keystead.primitives.randomness import SystemRandomness
 
 T = TypeVar("T")
 FirstStart: TypeAlias = Callable[[Plan, Place, Supervisor, Network, Randomness], Coroutine[Any, Any, T]]
-"""Starts the roles that a new data directory needs, and returns once they have done their part."""
+"""A function that starts the services which a new data directory needs, and returns when they are done."""
 
 LOOK: Final = 0.5
-"""Seconds between two reads of the list of modules."""
 DISCONNECTING: Final = 3.0
-"""Seconds that processes have to disconnect from a removed module; they read their configuration every second."""
+"""Time for services to disconnect from a removed module. They reload their configuration every second."""
 PROGRESS_AFTER: Final = 2.0
-"""Seconds after which the person at the terminal is told what the start is waiting for."""
+"""How often to check, and print, what a slow start is waiting for."""
 PATIENCE: Final = 60.0
-"""Seconds in which a first attempt must succeed. A restarted supervisor has no limit, since others rely on it."""
+"""Applies to the first attempt only. A restarted supervisor has no timeout, because clients depend on it."""
 
 
 def supervise(argument: str, watchdog: int, *, again: bool) -> int:
-    """Run the plan until a signal stops it, and return the exit status; problems go to the terminal.
+    """Run the plan until a signal stops it, and return the exit status. Problems are printed.
 
-    ``watchdog`` is the file descriptor for READY, once keys can be used, or REFUSED. ``again`` tells that the service
-    has been ready before.
+    ``watchdog`` is the pipe to which READY is written once keys are usable, or STARTUP_FAILED. ``is_restart`` is true
+    if Keystead has been ready before.
     """
     try:
         _run(argument, partial(os.write, watchdog, READY), None if again else PATIENCE)
     except OperatorError as error:
         problem = error
-    except TimeoutError:  # an OSError too, without a text
-        problem = OperatorError("a role did not answer in time", "start again when this host is less busy")
+    except TimeoutError:  # a subclass of OSError, but without a message
+        problem = OperatorError("a service did not respond in time", "start again when this host is less busy")
     except OSError as error:
         problem = unusable_file(error)
     else:
@@ -83,7 +82,7 @@ def _prepare(plan: Plan, place: Place) -> None:
     for folder in (RUN, LOGS):
         (place.directory / folder).mkdir(exist_ok=True)
     trusted = {name: service.is_enabled(plan) for name, service in SERVICES.items() if service.publishes_key}
-    if place.is_first:  # a domain that was founded before does not list it: an operator adds its key
+    if place.is_first:  # an existing domain may not list it; an operator then adds its key
         trusted[roles.IDENTITY] = plan.identity is not None
     for name, is_needed in trusted.items():  # modules read its public key when they start
         if is_needed:
@@ -93,7 +92,7 @@ def _prepare(plan: Plan, place: Place) -> None:
 
 
 def start_once(plan: Plan, start: FirstStart[T]) -> T:
-    """Do a first start in a new data directory, and stop its roles again; raises OperatorError."""
+    """Do a first start in a new data directory, then stop its services again; raises OperatorError."""
     harden_process(strict=False)
     os.chdir(plan.data)
     os.umask(0o077)
@@ -104,7 +103,7 @@ def start_once(plan: Plan, start: FirstStart[T]) -> T:
 
 
 async def _start_once(plan: Plan, start: FirstStart[T]) -> T:
-    from keystead.transport.unix import UnixNetwork  # noqa: PLC0415  # as in _region
+    from keystead.transport.unix import UnixNetwork  # noqa: PLC0415  # as in _start_region
 
     randomness = SystemRandomness()
     supervisor, (place,) = Supervisor(try_print_message, randomness), plan.places
@@ -131,7 +130,7 @@ async def _supervise(plan: Plan, ready: Callable[[], object], patience: float | 
 
 
 async def _keep(plan: Plan, supervisor: Supervisor, ready: Callable[[], object], patience: float | None) -> None:
-    """Start everything, then start and stop modules as the roster says, until cancelled."""
+    """Start all services, then start and stop modules to match the roster, until cancelled."""
     regions = await _completed(_start(plan, supervisor), plan, supervisor, patience)
     ready()
     trouble: dict[Place, str] = {}
@@ -145,7 +144,7 @@ async def _keep(plan: Plan, supervisor: Supervisor, ready: Callable[[], object],
 
 
 def _wanted(served: supervised.Served, trouble: dict[Place, str]) -> supervised.Served:
-    """Return the region with the modules in its roster; if that cannot be read, with those that run."""
+    """Return the region with the modules in its roster, or with the running ones if the roster is unreadable."""
     try:
         names, found = roles.read_roster(served.place.directory), ""
     except OperatorError as error:
@@ -163,13 +162,13 @@ async def _follow(
     wanted: supervised.Served,
     running: supervised.Served,
 ) -> None:
-    """Start added modules, and stop removed ones after the other processes have disconnected."""
+    """Start added modules, and stop removed ones after the other services have disconnected."""
     place = wanted.place
     for name in wanted.modules:
         if name not in running.modules:
             for role in supervised.module_roles(name, plan, place):
                 supervisor.add(role)
-    # Only their configuration files matter here: these roles run, and read them again.
+    # Only their configuration files matter here: these services are running, and reload them.
     supervised.coordinator_role(wanted)
     supervised.prepare_services(plan, regions)
     if gone := set(running.modules) - set(wanted.modules):
@@ -180,10 +179,10 @@ async def _follow(
 
 
 async def _completed(start: Coroutine[Any, Any, T], plan: Plan, supervisor: Supervisor, patience: float | None) -> T:
-    """Return the result of a start, which waits for its roles.
+    """Await a start, which in turn waits for its services, and return its result.
 
-    With a time limit, a role that needs a person's help ends the start. Without one, every role is restarted until it
-    succeeds.
+    With a timeout, a service that needs an operator's help fails the start. Without one, every service is restarted
+    until it succeeds.
     """
     if patience is None:
         supervisor.refusal.cancel()
@@ -212,7 +211,7 @@ async def _completed(start: Coroutine[Any, Any, T], plan: Plan, supervisor: Supe
 
 
 async def _print_progress(supervisor: Supervisor) -> None:
-    """Tell the person at the terminal what the start is waiting for, whenever that changes."""
+    """Print what the start is waiting for, whenever that changes."""
     reported = ""
     while True:
         await asyncio.sleep(PROGRESS_AFTER)
@@ -254,9 +253,9 @@ async def _start(plan: Plan, supervisor: Supervisor) -> tuple[supervised.Served,
 
 
 def _add_services(plan: Plan, supervisor: Supervisor, regions: Sequence[supervised.Served]) -> None:
-    """Start all roles except the modules and coordinators, which run already."""
+    """Start all services except the modules and coordinators, which are already running."""
     if plan.storage is not None:
-        from keystead.host import object_store  # noqa: PLC0415  # who has none shall not wait for it
+        from keystead.host import object_store  # noqa: PLC0415  # slow to import, and often not needed
 
         ports = plan.storage.object_store_ports
         supervisor.add(object_store.prepare(plan.storage.weed, ports, HostClock().now(), SystemRandomness()))
@@ -288,7 +287,7 @@ async def _region(plan: Plan, place: Place, supervisor: Supervisor) -> supervise
 
 
 def banner(plan: Plan, credentials: endpoint.RootCredentials | None, seconds: float) -> str:
-    """Return the text that is printed once keys can be used."""
+    """Return the text that is printed once keys are usable."""
     access_key = (
         f"  access key   not kept here: {endpoint.another_access_key(Path(plan.data))}"
         if credentials is None

@@ -1,10 +1,10 @@
-"""The outermost process of ``keystead up``: holds the data directory and the listening socket, restarts the supervisor.
+"""The outermost process of ``keystead up``: holds the directory lock and the sockets, and restarts the supervisor.
 
-It does so little that almost nothing in it can fail. When it ends, the supervisor and all roles end too. A new
-supervisor starts only after all processes of the former one have ended.
+It does so little that almost nothing in it can fail. When it exits, the supervisor and all services exit too. A new
+supervisor starts only after all processes of the previous one have exited.
 
-Exit statuses cannot tell a refusal from a crash, because Python exits with 1 after any traceback. So the supervisor
-writes to a pipe whether the service became ready or was refused. The first byte counts.
+An exit status cannot distinguish a startup error from a crash, because Python exits with 1 after any traceback. The
+supervisor therefore writes READY or STARTUP_FAILED to a pipe. Only the first byte counts.
 """
 
 import os
@@ -22,24 +22,24 @@ from typing import Final
 from keystead.bootstrap.supervisor.children import COMMAND, Restarts, adopt_orphans, bound_to_parent
 
 READY: Final = b"+"
-"""Keys can be used. From now on the supervisor is restarted whatever happens."""
+"""Keys are usable. From now on the supervisor is always restarted."""
 REFUSED: Final = b"-"
-"""The service cannot start, and the person was told why. A restart would not help."""
+"""Keystead cannot start, and the reason has been printed. A restart would not help."""
 AGAIN: Final = "again"
-"""Last argument of a supervisor that is restarted after the service was ready."""
+"""The last argument of a supervisor that is restarted after Keystead was ready."""
 PATIENCE: Final = 5.0
-"""Seconds to wait for the processes of a dead supervisor to end."""
+"""How long to wait for the children of a dead supervisor to exit."""
 _CHILDREN: Final = Path("/proc/thread-self/children")
 _STOPPING: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 class Watchdog:
-    """Runs one child process until it exits in order, and restarts it when it dies."""
+    """Runs one child process until it exits cleanly, and restarts it when it crashes."""
 
     def __init__(self, arguments: Sequence[str], inherited: tuple[int, ...], report: Callable[[str], None]) -> None:
-        """``arguments`` follow ``python -m keystead``; ``inherited`` are file descriptors for the child.
+        """Create a watchdog. ``arguments`` follow ``python -m keystead``; the child inherits the descriptors.
 
-        The child gets one more argument, the file descriptor for READY or REFUSED. ``report`` must not raise.
+        The child gets one more argument, the file descriptor for READY or STARTUP_FAILED. ``report`` must not raise.
         """
         self._arguments = arguments
         self._inherited = inherited
@@ -52,10 +52,10 @@ class Watchdog:
         os.set_blocking(self._read_end, False)
         self._first_byte = b""
         self._former_children = _children()
-        """Children that existed before: a shell that became this process by ``exec`` leaves its own behind."""
+        """A shell that became this process through ``exec`` leaves its own children behind."""
 
     def run(self) -> int:
-        """Return the exit status after the child exited in order or was refused, or a signal stopped both."""
+        """Return the exit status after the child exits cleanly or cannot start, or after a signal stops both."""
         for number in self._handled:
             signal.signal(number, self._on_signal)
         adopt_orphans()
@@ -84,9 +84,9 @@ class Watchdog:
         return status
 
     def _wait_for_orphans(self) -> None:
-        """Return when no process of the dead supervisor is left, or after ``PATIENCE``.
+        """Wait until all processes of the dead supervisor have exited, or until the timeout.
 
-        They are killed when it dies, which takes a moment, and the next ones use the same files.
+        The kernel kills them when the supervisor dies, which takes a moment, and their successors use the same files.
         """
         limit = time.monotonic() + PATIENCE
         while (left := _children() - self._former_children) and time.monotonic() < limit:
@@ -130,5 +130,5 @@ class Watchdog:
 
 
 def _children() -> frozenset[int]:
-    """Return the ids of this process's children, including zombies."""
+    """Return the IDs of this process's children, including zombies."""
     return frozenset(map(int, _CHILDREN.read_text().split())) if _CHILDREN.exists() else frozenset()
