@@ -51,10 +51,10 @@ class _Parent:
     """The parent process, which keeps one worker running for each worker number."""
 
     def __init__(self, count: int, log: Log) -> None:
-        from keystead.bootstrap.supervisor.children import Restarts  # noqa: PLC0415 - a single process starts sooner
+        from keystead.bootstrap.supervisor.children import create_restart_backoff  # noqa: PLC0415 - slow
 
         self._log = log
-        self._restarts = {number: Restarts() for number in range(1, count + 1)}
+        self._restarts = {number: create_restart_backoff() for number in range(1, count + 1)}
         self._due = dict.fromkeys(self._restarts, 0.0)
         """When to start each worker that is not running, by worker number."""
         self._running: dict[int, tuple[int, float]] = {}
@@ -111,7 +111,7 @@ class _Parent:
             self._stop()
             sys.exit(REFUSED)
         self._log.rarely("error", "process_ended", process=number, status=status)
-        self._due[number] = time.monotonic() + self._restarts[number].wait_after(ran)
+        self._due[number] = time.monotonic() + self._restarts[number].next_delay(ran)
 
     def _stop(self) -> None:
         """Signal all workers at once, and wait until they have exited."""

@@ -131,7 +131,7 @@ class CoordinatorConfiguration(_Monitored, frozen=True, forbid_unknown_fields=Tr
     rotation_operations: int = 0
     """Number of uses of the newest domain key after which it is rotated; 0 for never."""
     rotation_settle: int = 60
-    """Seconds for which the previous domain key is still used after a rotation, until sessions and proofs are renewed."""
+    """Seconds for which the old domain key is still used after a rotation, until sessions and proofs are renewed."""
     name: str = ""
     """Unique name of this coordinator in the domain, used to elect the leader; by default the name of its host."""
     others: dict[str, str] = {}

@@ -50,7 +50,7 @@ def test_it_follows_from_the_configuration(root: Path, *, has_record: bool) -> N
 def test_a_register_that_cannot_be_read_is_reported(root: Path) -> None:
     """The account is in it."""
     (root / "var" / "lib" / "keystead" / "authentication" / "credentials.key").write_bytes(bytes(32))
-    with pytest.raises(OperatorError, match=re.escape("cannot read the register")):
+    with pytest.raises(OperatorError, match=re.escape("cannot read the identity store")):
         adopt(root)
 
 

@@ -174,7 +174,7 @@ def test_the_identity_service_never_shares_the_key_of_the_front_end(capsys: pyte
     front_end.write_text(text.replace(str(production.CERTIFICATE_KEY), key))
     for options in ((), ("--identity-tls-cert", certificate, "--identity-tls-key", key)):
         assert add(root, "identity", *options) == Exit.USAGE
-        assert "could pose as the identity service" in capsys.readouterr().err
+        assert "could impersonate the identity service" in capsys.readouterr().err
 
 
 def test_modules_restart_last_and_only_for_services_that_concern_them() -> None:

@@ -113,7 +113,7 @@ def test_a_person_compares_before_signing(
 def test_an_application_names_its_own_host(application: Path, host: Mapping[str, Any]) -> None:
     """It cannot take the place of another one, or claim more modules than the quorum approves."""
     file = changed(application, host=json.loads(application.read_text())["host"] | host)
-    with pytest.raises(ForbiddenError, match="names of its modules"):
+    with pytest.raises(ForbiddenError, match="module names do not match"):
         hosts.read_application(file)
 
 
@@ -126,5 +126,5 @@ def test_another_invitation_is_refused(tmp_path: Path, capsys: pytest.CaptureFix
     printed = capsys.readouterr().err.split("invitation.json is ")[1].split(",")[0]
     assert hosts.read_invitation(file, f" {printed}") == written
     file.write_bytes(msgspec.json.encode(msgspec.structs.replace(written, repository="postgresql://eve/keystead")))
-    with pytest.raises(ForbiddenError, match="not the one that you compared"):
+    with pytest.raises(ForbiddenError, match="not the one that you expected"):
         hosts.read_invitation(file, printed)

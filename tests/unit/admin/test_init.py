@@ -146,7 +146,7 @@ def test_the_state_directory_serves_operators_commands(root: Path) -> None:
     assert read_roster(state) == ("module-1", "module-4")
     assert (state / "run" / "module-4.sock").readlink() == Path("/run/keystead/module-4/socket")
     assert (state / "repository.sqlite").read_text() == "repository.sqlite"
-    with pytest.raises(ForbiddenError, match="users of their own"):
+    with pytest.raises(ForbiddenError, match="run as separate users"):
         require_own_roles(state)
     with pytest.raises(ForbiddenError, match="its own configuration file"):  # the roles would go on with the old one
         move_repository("postgresql://localhost/keys", state, as_json=True)
@@ -344,7 +344,7 @@ def test_options_that_no_role_could_use_are_refused_first(
 def test_no_host_joins_the_pods_of_a_chart(root: Path) -> None:
     """Their links are in the domain from the start."""
     invitation: Any = None
-    with pytest.raises(UsageError, match="from the start"):
+    with pytest.raises(UsageError, match="cannot join a Kubernetes installation"):
         join(options(root, layout=Layout.KUBERNETES, name="host-b"), invitation, as_json=True)
 
 
@@ -365,7 +365,7 @@ def test_a_host_prints_its_fingerprint_again(root: Path, capsys: pytest.CaptureF
 
 def test_the_operator_key_is_kept_apart(root: Path) -> None:
     """It would be in backups otherwise, and on the same disk."""
-    with pytest.raises(UsageError, match="among the files of the roles"):
+    with pytest.raises(UsageError, match="inside the services' state directory"):
         init(root, operator_key=root / "var" / "lib" / "keystead" / "operator_key")
 
 
@@ -450,7 +450,7 @@ def test_the_identity_service_has_a_certificate_of_its_own(root: Path) -> None:
     ("url", "content", "changed", "message"),
     [
         ("s3.example", "id secret", {}, "URL of an object store"),
-        ("https://s3.example", "id", {}, "does not have an access key"),
+        ("https://s3.example", "id", {}, "does not contain an access key"),
         ("https://s3.example", "id secret", {"layout": Layout.CONTAINERS}, "no storage service"),
         ("https://s3.example", "id secret", {}, "does not list the storage service"),
     ],

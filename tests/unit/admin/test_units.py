@@ -37,7 +37,7 @@ def test_units_run_the_program_that_installs_them(host: list[tuple[str, ...]], t
 def test_units_see_no_program_in_a_home_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """They would fail at each start."""
     monkeypatch.setattr(sys, "prefix", str(units._HIDDEN[1] / "keystead"))  # noqa: SLF001
-    with pytest.raises(ForbiddenError, match="see no program"):
+    with pytest.raises(ForbiddenError, match="cannot access a program"):
         units.install()
     assert not (tmp_path / "units").exists()
 

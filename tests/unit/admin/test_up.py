@@ -93,7 +93,7 @@ def test_each_region_has_a_database_of_its_own(tmp_path: Path) -> None:
     assert databases(directory, (), ONE) == {"us-east-1": ONE}
     assert databases(directory, both, ONE, OTHER) == {"eu-west-1": ONE, "us-east-1": OTHER}
     for urls in ((ONE,), (ONE, ONE)):
-        with pytest.raises(OperatorError, match="one database has the keys of one region"):
+        with pytest.raises(OperatorError, match="each region needs its own database"):
             databases(directory, both, *urls)
     with pytest.raises(OperatorError, match="more databases than regions"):
         databases(directory, (), ONE, OTHER)
@@ -102,7 +102,7 @@ def test_each_region_has_a_database_of_its_own(tmp_path: Path) -> None:
     )
     assert databases(directory, ()) == databases(directory, (), ONE) == {}
     assert databases(directory, both, ONE, OTHER) == {"us-east-1": OTHER}
-    with pytest.raises(OperatorError, match="one database has the keys of one region"):
+    with pytest.raises(OperatorError, match="each region needs its own database"):
         databases(directory, both)
     with pytest.raises(OperatorError, match="the keys of eu-west-1 are in another repository"):
         databases(directory, (), OTHER)
@@ -240,7 +240,7 @@ def test_each_module_of_the_first_start_gets_its_device(tmp_path: Path) -> None:
 def test_devices_are_refused_where_modules_would_not_use_them(tmp_path: Path) -> None:
     """A single one would leave the domain keys in the memory of the other module."""
     directory = completed(tmp_path / "data", "us-east-1")
-    with pytest.raises(UsageError, match="at least two modules"):
+    with pytest.raises(UsageError, match="at least two security modules"):
         make_plan(directory, options(directory.path, devices=devices(tmp_path, 1)), 3, 7600)
     with pytest.raises(ForbiddenError, match="without hardware security modules"):
         make_plan(directory, options(directory.path, devices=devices(tmp_path)), 3, 7600)

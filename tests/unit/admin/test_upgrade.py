@@ -102,7 +102,7 @@ def test_the_way_back_closes_only_when_a_person_agrees(
     assert "version 0.1.0 can still be started on this data" in capsys.readouterr().out
     assert upgrade(data, "finish") == Exit.FAILED
     told = capsys.readouterr().err
-    assert "everything since it is lost" in told
+    assert "loses all later changes" in told
     assert "keystead upgrade finish --yes" in told
     monkeypatch.setattr(sys, "stdin", Terminal("no\n"))
     assert upgrade(data, "finish") == Exit.FAILED

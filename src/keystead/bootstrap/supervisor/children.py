@@ -16,6 +16,7 @@ from typing import Final
 
 import msgspec
 
+from keystead.core.backoff import Backoff
 from keystead.core.log_throttle import LogThrottle
 from keystead.core.ports import Randomness
 from keystead.errors import OperatorError
@@ -35,19 +36,9 @@ _PR_SET_CHILD_SUBREAPER: Final = 36
 _LIBC: Final = ctypes.CDLL(None)
 
 
-class Restarts:
-    """Waiting times between restarts, which double until a process stays up."""
-
-    def __init__(self) -> None:
-        self._wait = FIRST
-
-    def wait_after(self, ran: float, longest: float = LONGEST) -> float:
-        """Return the seconds to wait before the next start, given how long the process ran."""
-        if ran > STEADY:
-            self._wait = FIRST
-        wait = min(self._wait, longest)
-        self._wait = wait * 2
-        return wait
+def create_restart_backoff() -> Backoff:
+    """Return the delays between restarts of one process, which double until the process stays up."""
+    return Backoff(FIRST, LONGEST, stable_seconds=STEADY)
 
 
 class _Supervised(msgspec.Struct, eq=False):
@@ -117,7 +108,7 @@ class Supervisor:
         self._running.clear()
 
     async def _keep(self, supervised: _Supervised) -> None:
-        restarts, repeats = Restarts(), LogThrottle()
+        restarts, repeats = create_restart_backoff(), LogThrottle()
         role = supervised.role
         loop = asyncio.get_running_loop()
         while True:
@@ -137,7 +128,7 @@ class Supervisor:
             ran = loop.time() - started
             if is_new and (not self.refusal.done() or self.refusal.cancelled()):
                 self._report(f"{role.name} {what}; its log is {role.log}")
-            await asyncio.sleep(restarts.wait_after(ran, longest) * (1 + self._randomness.token(1)[0] / 256))
+            await asyncio.sleep(restarts.next_delay(ran, longest) * (1 + self._randomness.token(1)[0] / 256))
 
     def _refused(self, supervised: _Supervised, refusal: OperatorError) -> None:
         """Fail the whole start, unless another process of the same group can still serve."""

@@ -19,7 +19,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Final
 
-from keystead.bootstrap.supervisor.children import COMMAND, Restarts, adopt_orphans, bound_to_parent
+from keystead.bootstrap.supervisor.children import COMMAND, adopt_orphans, bound_to_parent, create_restart_backoff
 
 READY: Final = b"+"
 """Keys are usable. From now on the supervisor is always restarted."""
@@ -59,7 +59,7 @@ class Watchdog:
         for number in self._handled:
             signal.signal(number, self._on_signal)
         adopt_orphans()
-        restarts = Restarts()
+        restarts = create_restart_backoff()
         while not self._signals:
             started = time.monotonic()
             try:
@@ -72,7 +72,7 @@ class Watchdog:
                 what = f"ended (status {status})"
             ran = time.monotonic() - started
             self._report(f"the supervisor {what} and is started again")
-            self._sleep(restarts.wait_after(ran))
+            self._sleep(restarts.next_delay(ran))
         return 0
 
     def _run_child(self) -> int:

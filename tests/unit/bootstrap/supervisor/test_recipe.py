@@ -61,4 +61,4 @@ def test_a_start_that_times_out_says_so(monkeypatch, tmp_path) -> None:
     monkeypatch.setattr(recipe, "try_print_message", lambda *lines: told.extend(lines))
     with (tmp_path / "watchdog").open("wb") as watchdog:
         assert recipe.supervise("", watchdog.fileno(), again=False) == 1
-    assert told[0] == "a role did not answer in time"
+    assert told[0] == "a service did not respond in time"
