@@ -1,12 +1,12 @@
 """How often tests repeat random examples: few times in ``make test``, many times in ``make soak``.
 
-In ``make soak`` they take an hour on two cores, so that it is run; ``make soak TIMES=20`` repeats all that much more.
+``make soak`` takes an hour on two cores, short enough to be run regularly; ``TIMES=20`` multiplies the repetitions.
 """
 
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
-from random import SystemRandom  # noqa: TID251 - no run is to have the seed of another
+from random import SystemRandom  # noqa: TID251 - every run needs a different seed
 
 TIMES = int(os.environ.get("KEYSTEAD_SOAK", "0"))
 """Multiplies the repetitions of a soak; 0 outside of one."""

@@ -17,7 +17,7 @@ _numbers = count()
 
 
 def programs() -> Path:
-    """Return the folder of the newest installed version."""
+    """Return the ``bin`` directory of the newest installed PostgreSQL version."""
     return max(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: int(path.parent.name))
 
 
@@ -73,7 +73,7 @@ class PostgresqlServer:
 
     @contextmanager
     def frozen(self) -> Iterator[None]:
-        """Answer nothing within the block, and close no connection, like a host that has vanished."""
+        """Suspend the server within the block without closing any connection, like a host that has vanished."""
         first = psutil.Process(int((self.data / "postmaster.pid").read_text().partition("\n")[0]))
         first.suspend()
         processes = [first, *first.children()]
@@ -128,7 +128,7 @@ class PostgresqlServer:
 
 @contextmanager
 def running_server(*settings: str) -> Iterator[PostgresqlServer]:
-    """Run a new server within the block. Without settings it does not wait for the disk."""
+    """Run a new server within the block. Without settings, fsync is off."""
     directory = Path(mkdtemp(prefix="keystead-postgresql-"))
     if USER is not None:
         subprocess.run(["chown", USER, directory], check=True)

@@ -1,6 +1,6 @@
 """The AWS CLI, loaded once for many commands.
 
-To load it takes most of the time of a command. So one process loads it, and forks for each command.
+Loading the CLI takes most of a command's time, so one process loads it and forks for each command.
 """
 
 import atexit
@@ -21,19 +21,19 @@ from typing import NoReturn
 _COMMAND = """\
 #!{python} -SE
 import marshal, os, socket, sys
-with socket.socket(socket.AF_UNIX) as asked:
-    asked.connect({address!r})
-    socket.send_fds(asked, [marshal.dumps((sys.argv[1:], os.getcwd(), dict(os.environ)))], [0, 1, 2])
-    asked.shutdown(socket.SHUT_WR)
-    sys.exit(int(asked.recv(3) or 255))
+with socket.socket(socket.AF_UNIX) as connection:
+    connection.connect({address!r})
+    socket.send_fds(connection, [marshal.dumps((sys.argv[1:], os.getcwd(), dict(os.environ)))], [0, 1, 2])
+    connection.shutdown(socket.SHUT_WR)
+    sys.exit(int(connection.recv(3) or 255))
 """
 _LARGEST = 1 << 20
-"""Bytes of arguments and environment."""
+"""Buffer size for a command's arguments and environment."""
 
 
 @cache
 def folder_with_aws() -> Path:
-    """Return a folder with the program ``aws``, which works until this process ends."""
+    """Return a directory with an ``aws`` program that works until this process ends."""
     folder = Path(tempfile.mkdtemp())
     atexit.register(shutil.rmtree, folder)
     address = str(folder / "socket")
@@ -55,20 +55,20 @@ def _serve(listening: socket.socket) -> None:
     import awscli.clidriver  # noqa: PLC0415 - only this process needs it
 
     awscli.clidriver.create_clidriver()  # loads all that commands share
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # nobody waits for them
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # children are never waited for
     while sys.stdin not in select.select([sys.stdin, listening], [], [])[0]:
-        asked, _ = listening.accept()
-        with asked:
+        connection, _ = listening.accept()
+        with connection:
             if os.fork() == 0:
                 signal.signal(signal.SIGCHLD, signal.SIG_DFL)
                 listening.close()
-                _run(asked)
+                _run(connection)
 
 
-def _run(asked: socket.socket) -> NoReturn:
-    """Run one command as if it had been started where it was typed, and tell its exit status."""
-    content, files, _, _ = socket.recv_fds(asked, _LARGEST, 3)
-    while more := asked.recv(_LARGEST):
+def _run(connection: socket.socket) -> NoReturn:
+    """Run one command with the caller's files, directory and environment, and send back its exit status."""
+    content, files, _, _ = socket.recv_fds(connection, _LARGEST, 3)
+    while more := connection.recv(_LARGEST):
         content += more
     arguments, folder, environment = marshal.loads(content)  # noqa: S302 - from this user
     for own, given in enumerate(files):
@@ -88,7 +88,7 @@ def _run(asked: socket.socket) -> NoReturn:
         status = int(ended.code or 0)
     finally:
         sys.stdout.flush()
-        asked.send(str(status).encode())
+        connection.send(str(status).encode())
         os._exit(status)
 
 

@@ -1,4 +1,4 @@
-"""``keystead console`` as a process, and the system's Chromium to use it with."""
+"""Runs ``keystead console`` as a process, and the system's Chromium to drive it."""
 
 import json
 import os
@@ -15,9 +15,8 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 from tests.acceptance.service import REPOSITORY
 
 PATIENCE = 60_000
-"""Milliseconds for anything to appear."""
 OTHER_NAME = "rebound.test"
-"""A name of somebody else that resolves to this computer. No other one resolves at all."""
+"""A third party's host name that resolves to loopback. No other name resolves at all."""
 AXE = REPOSITORY / "tests" / "clients" / "node_modules" / "axe-core" / "axe.min.js"
 _FLAGS = (
     *("--disable-gpu", "--disable-quic", "--no-first-run"),
@@ -50,7 +49,7 @@ class Console:
         self.origin = self._link.partition("/#")[0]
 
     def next_link(self) -> str:
-        """Return a link that was not used. The caller uses it before he asks for another."""
+        """Return an unused sign-in link. The caller must use it before requesting another."""
         link, self._link = self._link, None
         if link is None:
             line = self._process.stdout.readline()
@@ -61,7 +60,7 @@ class Console:
 
 @contextmanager
 def console(variables: Mapping[str, str], folder: Path, *arguments: str) -> Iterator[Console]:
-    """Run the command with these variables, for a user whose home is the folder."""
+    """Run the command with these variables, for a user with this home directory."""
     environment = {"PATH": os.environ["PATH"], "HOME": str(folder), "AWS_EC2_METADATA_DISABLED": "true", **variables}
     command = [sys.executable, "-m", "keystead", "console", "--json", *arguments]
     with subprocess.Popen(
@@ -77,13 +76,13 @@ def console(variables: Mapping[str, str], folder: Path, *arguments: str) -> Iter
 
 
 def settled(page: Page) -> None:
-    """Return once the page shows a view, and waits for no answer."""
+    """Wait until the page shows a view and has no pending requests."""
     expect(page.get_by_role("heading", level=1).first).to_be_attached()
     expect(page.locator("[aria-busy]")).to_have_count(0)
 
 
 def barriers(page: Page) -> list[str]:
-    """Return what axe-core finds by all its default rules and those of WCAG 2.2, and wrong contrasts in the dark."""
+    """Return axe-core's findings: its default rules, those of WCAG 2.2, and contrast in dark mode."""
     settled(page)
     if not page.evaluate("'axe' in window"):
         page.evaluate(AXE.read_text())  # by the debugger, to which the page's policy does not apply

@@ -27,7 +27,7 @@ from tests.simulators.workload import ClientRequest
 
 
 class CapturedFrontEnd:
-    """The captured front end of an installation whose other components are honest."""
+    """The compromised front end of an installation whose other components are honest."""
 
     def __init__(self, at: Installation, operator: str = CRYPTOGRAPHY) -> None:
         process = SimProcess(f"captured {operator}", at.loop)
@@ -75,7 +75,7 @@ class CapturedFrontEnd:
     async def served(
         self, operation: str, account: AccountId = ACCOUNT, region: Region = REGION, **parameters: Any
     ) -> dict[str, Any]:
-        """Serve a customer honestly, including the write of changes, and return the answer."""
+        """Serve a customer honestly, including the write of changes, and return the response."""
         outcome = await self.send(*await self.item(operation, account, region, **parameters))
         assert outcome.code == "", outcome
         if outcome.change is not None:
@@ -100,7 +100,7 @@ class CapturedFrontEnd:
 
 
 def captured(attack: Callable[[CapturedFrontEnd], Awaitable[None]]) -> None:
-    """Run an attack."""
+    """Run an attack from a compromised front end of a new installation."""
 
     async def response() -> None:
         at = Installation(1)

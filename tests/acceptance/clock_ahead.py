@@ -9,7 +9,6 @@ from keystead.__main__ import main
 from keystead.host.system import HostClock
 
 DAY = 24 * 60 * 60 * 1000
-"""Milliseconds."""
 _now = HostClock.now
 
 

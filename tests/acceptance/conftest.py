@@ -1,4 +1,4 @@
-"""A running service for tests that do not harm it."""
+"""Running installations, shared by the tests that do not damage them."""
 
 from collections.abc import Iterator
 

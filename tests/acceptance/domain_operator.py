@@ -45,10 +45,10 @@ class RunningDomain(Protocol):
         """The coordinator's address."""
 
     def operator(self, name: str = "operator") -> OperatorIdentity:
-        """Return the operator identity of the person, or of a role."""
+        """Return the operator identity of the person or of a service."""
 
     def logs(self) -> str:
-        """Return the roles' logs."""
+        """Return the services' logs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ class DomainOperator:
         return asyncio.run(rotation(UnixNetwork(), self.roles.coordinator))
 
     def wait_until(self, reached: Callable[[], bool]) -> None:
-        """Return once a condition is met. Processes that it asks may still be starting."""
+        """Poll until a condition holds. The processes that it queries may still be starting."""
         begun = time.monotonic()
         while True:
             with suppress(PeerUnavailable):
@@ -101,7 +101,7 @@ class DomainOperator:
         self.wait_until(lambda: self.status().stage == stage)
 
     def order(self, action: RotationAction) -> RotationStatus:
-        """Send an order about the rotation, and return the status after it."""
+        """Send a rotation command, and return the resulting status."""
         me = self.roles.operator()
         signed = sign_order(self.status(), action, me.operator, me.key)
         return asyncio.run(order_rotation(UnixNetwork(), self.roles.coordinator, signed))
@@ -110,9 +110,9 @@ class DomainOperator:
         """Return a module's token for a change, without installing it."""
         return asyncio.run(self._token(change))
 
-    def install(self, token: bytes, patience: float | None = None) -> None:
+    def install(self, token: bytes, timeout: float | None = None) -> None:
         """Return once a token is installed; raises TimeoutError after this many seconds."""
-        asyncio.run(self._bring(token, patience))
+        asyncio.run(self._bring(token, timeout))
 
     def abandon(self, token: bytes) -> None:
         """Abandon the token that is being installed."""

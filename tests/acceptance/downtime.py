@@ -11,11 +11,10 @@ from botocore.exceptions import BotoCoreError, ClientError
 from tests.acceptance.service import Service
 
 PATIENCE = 60.0
-"""Seconds to wait for the service or a process."""
 
 
 class Probe:
-    """Sends requests without retries, to see when the service answers."""
+    """Sends requests without retries, to detect when the installation responds."""
 
     def __init__(self, service: Service) -> None:
         self._service = service
@@ -37,12 +36,15 @@ class Probe:
         return time.monotonic() - since
 
     def downtime_after_killing(self, name: str) -> float:
-        """Kill the process of a role, and return the seconds until a request succeeds."""
+        """Kill a service's process, and return the seconds until a request succeeds."""
         return self.downtime_since(kill(role_process(self._service, name)))
 
 
 def kill(victim: psutil.Process) -> float:
-    """Kill a process and return when, after all its descendants have ended too: until then they may still answer."""
+    """Kill a process and return the time of the kill.
+
+    Waits until all its descendants have ended too, because they may still serve requests until then.
+    """
     family = [os.pidfd_open(one.pid) for one in (victim, *victim.children(recursive=True))]
     moment = time.monotonic()
     victim.kill()
@@ -53,7 +55,7 @@ def kill(victim: psutil.Process) -> float:
 
 
 def role_process(service: Service, name: str, other_than: int = 0) -> psutil.Process:
-    """Return the process that has a role, once it is not the given one; fails after a minute."""
+    """Return a service's process once its PID differs from ``other_than``; fail after a minute."""
     limit = time.monotonic() + PATIENCE
     while True:
         try:

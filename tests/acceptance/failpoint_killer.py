@@ -25,7 +25,7 @@ MOST = {
     Step.SLOT_DESTRUCTION: 4,
     Step.KEY_CHANGE: 8,
 }
-"""The most kills on one side of a step per round, for steps that a role would repeat forever without progress."""
+"""Kills per round on one side of a step, for steps that a service would repeat forever without progress."""
 MANY = 12
 _LOOK = 0.004
 _UNDER_WAY = """
@@ -58,7 +58,7 @@ class FailpointKiller:
     """Runs in a thread of its own; other threads may call ``hold`` and ``let_go`` meanwhile."""
 
     def __init__(self, roles: RoleProcesses, most: int = MANY) -> None:
-        """Limit the kills of a role on one side of a step, per round."""
+        """Limit how often a service is killed on one side of a step, per round."""
         self.kills: list[Kill] = []
         self.unexpected: list[str] = []
         """Processes that ended in another way than at a failpoint."""
@@ -80,7 +80,7 @@ class FailpointKiller:
         self._thread.join()
 
     def round(self, steps: Mapping[str, frozenset[Step]]) -> None:
-        """Restart roles, each to be killed at these steps, and others without failpoints."""
+        """Restart these services with failpoints at these steps, and the others without failpoints."""
         with self._lock:
             self._this_round.clear()
             for role in {**self._steps, **steps}:
@@ -89,19 +89,19 @@ class FailpointKiller:
                 self._start(role, None)
 
     def hold(self, role: str) -> None:
-        """Kill a role and do not restart it."""
+        """Kill a service and do not restart it."""
         with self._lock:
             self._held.add(role)
             self._roles.kill(role)
 
     def let_go(self, role: str) -> None:
-        """Restart a role that was held."""
+        """Restart a service that was held."""
         with self._lock:
             self._held.discard(role)
             self._start(role, None)
 
     def times_killed(self, role: str, point: str) -> int:
-        """Return how often a role was killed at a point."""
+        """Return how often a service was killed at a failpoint."""
         return sum((one.role, one.point) == (role, point) for one in self.kills)
 
     def report(self) -> str:

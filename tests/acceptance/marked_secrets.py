@@ -21,7 +21,7 @@ _MARKING = Path(__file__).parent / "marking"
 
 @contextmanager
 def running_marked_service(folder: Path) -> Iterator[Service]:
-    """Run a service in a new folder; every secret that its modules generate contains a mark."""
+    """Run an installation in a new directory; every secret that its modules generate contains a mark."""
     path = os.pathsep.join(filter(None, (str(_MARKING), os.environ.get("PYTHONPATH"))))
     environment = {"PYTHONPATH": path, "KEYSTEAD_MARKED": str(folder / "marked")}
     with running(folder / "data", environment=environment) as service:
@@ -34,7 +34,7 @@ def marked(service: Service) -> Counter[str]:
 
 
 def files(root: Path) -> Iterator[Path]:
-    """Return every file below a folder, without sockets."""
+    """Return every file below a directory, except sockets."""
     return (path for path in sorted(root.rglob("*")) if path.is_file())
 
 

@@ -1,7 +1,7 @@
-"""A network of hosts on this machine that leads nowhere else, and can fail as real networks do.
+"""An isolated network of hosts on this machine, with the failures of real networks.
 
-Each host has a network namespace of its own. Nothing is left of them when the processes of the test have ended, even if
-these were killed. The network of this machine itself is not touched.
+Each host has its own network namespace. The namespaces disappear with the test's processes, even if those are killed.
+The machine's own network is not touched.
 """
 
 import ctypes
@@ -19,13 +19,11 @@ from socket import AF_PACKET, PACKET_OUTGOING, SOCK_RAW, socket
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _NEW_NETWORK = 0x40000000
-"""CLONE_NEWNET."""
 _OWN = "/proc/thread-self/ns/net"
 _EVERY_PROTOCOL = 3
 _SOL_PACKET, _WITH_OFFLOADS = 263, 15
 """PACKET_VNET_HDR: each frame begins with what the sending host left to its network card, such as checksums."""
 _LARGEST = 1 << 17
-"""More than the bytes of any frame."""
 
 
 class Namespace:
@@ -55,7 +53,7 @@ class Namespace:
             subprocess.run(command, check=True)
 
     def drop(self, *chains: str, peers: Iterable[str] = ("0.0.0.0/0",)) -> None:
-        """Drop what arrives (INPUT) from other hosts or leaves (OUTPUT) for them from now on, or for these alone."""
+        """Drop packets from (INPUT) or to (OUTPUT) other hosts from now on, or only those of ``peers``."""
         for chain in chains:
             interface, peer = ("-i", "-s") if chain == "INPUT" else ("-o", "-d")
             self.run("iptables", "-w", "-A", chain, "!", interface, "lo", peer, ",".join(peers), "-j", "DROP")
@@ -97,11 +95,11 @@ class Network:
         return host
 
     def remove(self, name: str) -> None:
-        """Take a host out of the network for good, so that another one can have its name."""
+        """Remove a host from the network permanently, so that its name can be reused."""
         self._bridge.run("ip", "link", "delete", name)
 
     def unplug(self, name: str) -> None:
-        """Let nothing reach a host or leave it. No connection is closed."""
+        """Block all traffic to and from a host, without closing any connection."""
         self._bridge.run("ip", "link", "set", name, "nomaster")
 
     def plug(self, name: str) -> None:

@@ -65,7 +65,7 @@ def greeting_of(data: Path, name: str) -> Greeting | None:
 
 @contextmanager
 def short_path(folder: Path) -> Iterator[str]:
-    """Return another path of a folder, short enough for a socket address."""
+    """Yield an alias of a directory's path that is short enough for a socket address."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
         yield f"/proc/self/fd/{descriptor}"

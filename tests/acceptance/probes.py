@@ -1,4 +1,4 @@
-"""Clients that tell what an installation on several hosts does while a part of it fails."""
+"""Clients that observe a multi-host installation while part of it fails."""
 
 import os
 import threading
@@ -12,23 +12,22 @@ from botocore.exceptions import BotoCoreError, ClientError
 from tests.acceptance.production_hosts import patiently
 
 PAUSE = 0.05
-"""Seconds between two requests of a client."""
 BETWEEN_WRITES = 0.7
-"""The same for probes that write: an account may do that five times a second at each front end."""
+"""The interval for probes that write; an account may write five times a second at each front end."""
 STALENESS = 1.0
 """Seconds after which a change is effective at every front end."""
 STEADY = 5.0
 """Seconds without an error after which a fault counts as survived."""
 PATIENCE = 180.0
-"""Seconds to wait for what must happen. Some 20 processes start on this machine at once."""
+"""Generous, because about 20 processes start on this machine at once."""
 ONCE = {"total_max_attempts": 1}
 
 
 def wait_until(condition: Callable[[], Any]) -> Any:
-    """Return the first result of the condition that is true; fails after ``PATIENCE``."""
+    """Poll a condition and return its first true result; fail after ``TIMEOUT_SECONDS``."""
     limit = time.monotonic() + PATIENCE
     while not (result := condition()):
-        assert time.monotonic() < limit, "this takes too long"
+        assert time.monotonic() < limit, "timed out waiting for a condition"
         threading.Event().wait(0.1)
     return result
 
@@ -43,7 +42,7 @@ class SeveralHosts(Protocol):
 
 
 def answer(operation: Callable[..., object], **parameters: Any) -> str:
-    """Return ``served`` or the code of the error; ``none`` without an answer."""
+    """Return ``served``, the error code, or ``none`` if there is no response."""
     try:
         operation(**parameters)
     except ClientError as error:
@@ -54,16 +53,16 @@ def answer(operation: Callable[..., object], **parameters: Any) -> str:
 
 
 class Probe:
-    """Repeats a request that boto3 does not try again, and notes when it failed."""
+    """Repeats a request without boto3's retries, and records when it failed."""
 
     def __init__(self, site: SeveralHosts, key: str, *, writes: bool) -> None:
-        """The request uses the key, or changes it."""
+        """Prepare a request that uses the key or, with ``writes``, changes it."""
         client = site.client(retries=ONCE, connect_timeout=2, read_timeout=10)
         self._operation = client.update_key_description if writes else client.encrypt
         self._parameters = {"KeyId": key} | ({"Description": os.urandom(8).hex()} if writes else {"Plaintext": b"1"})
         self._pause = BETWEEN_WRITES if writes else PAUSE
         self._failed = self._served = 0.0
-        """When the last request ended that failed, and when the last one began that succeeded."""
+        """When the last failed request ended, and when the last successful request began."""
 
     def run(self, stop: threading.Event) -> None:
         """Send requests until stopped."""
@@ -94,7 +93,7 @@ class KeyCloser:
         self._keys: dict[str, str] = {}
         """The key of each alias."""
         self.answers: Counter[tuple[str, str]] = Counter()
-        """How often each front end gave which answer."""
+        """How often each front end returned each outcome."""
 
     def run(self, stop: threading.Event) -> None:
         """Disable keys until stopped."""
@@ -116,7 +115,7 @@ class KeyCloser:
     def _name(self, alias: str, key: str) -> None:
         try:
             self._client.create_alias(AliasName=alias, TargetKeyId=key)
-        except self._client.exceptions.AlreadyExistsException:  # by an attempt that got no answer
+        except self._client.exceptions.AlreadyExistsException:  # created by an attempt whose response was lost
             assert self._client.describe_key(KeyId=alias)["KeyMetadata"]["KeyId"] == key
 
     def require_closed(self, lagging: Collection[str] = ()) -> None:

@@ -1,4 +1,4 @@
-"""Hosts that ``keystead init`` and ``keystead join`` make, whose roles the test starts and kills itself."""
+"""Hosts created by ``keystead init`` and ``keystead join``, whose services the test starts and kills itself."""
 
 import json
 import os
@@ -19,16 +19,16 @@ from tests.acceptance.service import keystead
 
 PASSWORD = "one:two\\three\n"
 PATIENCE = 60.0
-"""Seconds until a whole host serves. Its dozen processes start at once, beside those of other tests."""
+"""Generous, because a host's dozen processes start at once, alongside those of other tests."""
 
 
 class ProductionHost:
-    """A host in a folder, on which this user is every user."""
+    """A host whose root is a directory, and on which every service runs as the current user."""
 
     def __init__(self, root: Path, reached_at: str = "127.0.0.1", port: int | None = None) -> None:
-        """Take a folder with a short path, since the paths of sockets are in it.
+        """Use a root directory with a short path, because it contains sockets.
 
-        Its link, and by default its front end, use unused ports.
+        The link, and by default the front end, use unused ports.
         """
         self.root = root
         self._reached_at = reached_at
@@ -36,7 +36,7 @@ class ProductionHost:
         self.port, self.link_port = port or free_port(), free_port()
         self._further_ports = {STORAGE: free_port(), IDENTITY: free_port()}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
-        """By role."""
+        """By service name."""
         (root / "etc").mkdir(parents=True)
         for file, number in (("passwd", os.getuid()), ("group", os.getgid())):
             (root / "etc" / file).write_text("".join(f"{name}:x:{number}:\n" for name in NUMBERS))
@@ -56,7 +56,7 @@ class ProductionHost:
         return reported(command, *arguments, *host)
 
     def start(self, days: int = 0) -> None:
-        """Start the roles that do not run, with their clocks some days ahead."""
+        """Start the services that are not running, with their clocks ``days`` ahead."""
         if not self.processes:
             self._configure()
         for path in sorted((self.root / "etc" / "keystead").glob("*.toml")):
@@ -94,7 +94,7 @@ class ProductionHost:
             (run / path.stem).mkdir(exist_ok=True)
 
     def kill(self) -> None:
-        """Kill all its roles at once."""
+        """Kill all its services at once."""
         for process in self.processes.values():
             process.send_signal(signal.SIGKILL)
         for process in self.processes.values():
@@ -124,7 +124,7 @@ def reported(*command: str) -> dict[str, Any]:
 
 
 def patiently(action: Any) -> Any:
-    """Return the result of an action, which is repeated while it fails."""
+    """Retry an action until it succeeds or the timeout expires, and return its result."""
     begun = time.monotonic()
     while True:
         try:

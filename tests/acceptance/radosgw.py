@@ -56,7 +56,7 @@ rgw_lc_debug_interval = 1
 
 @dataclass(frozen=True)
 class Gateway:
-    """A running gateway. ``credentials`` is a file in the form that the storage service reads."""
+    """A running gateway. ``credentials`` is a file in the format that the storage service reads."""
 
     url: str
     credentials: Path
@@ -73,7 +73,7 @@ class Gateway:
 
 @contextmanager
 def running_radosgw(folder: Path) -> Iterator[Gateway]:
-    """Run a new Ceph cluster in a new folder, and yield its gateway once that answers."""
+    """Run a new Ceph cluster in a new directory, and yield its gateway once that responds."""
     assert which("radosgw"), "this test needs Debian's radosgw, ceph-mon and ceph-osd: .ci/system-packages soak"
     for name in ("monitor", "osd", "gateway"):
         (folder / name).mkdir(parents=True)

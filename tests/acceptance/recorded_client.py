@@ -13,9 +13,8 @@ from tests.simulators.recorder import answer_of, call_of, record_done, record_er
 from tests.simulators.workload import ONCE, ClientRequest, Script, Workload
 
 PAUSE: Final = 0.0 if TIMES else 0.02
-"""Seconds between two requests of a worker. Without a pause, restarted processes would wait for processor time."""
+"""The delay between a worker's requests. Without it, restarted processes would be starved of CPU time."""
 PATIENCE: Final = 60.0
-"""Seconds in which the service must answer again."""
 
 
 class RunningService(Protocol):
@@ -26,7 +25,7 @@ class RunningService(Protocol):
 
 
 class RecordedClient:
-    """Calls the service and records each call. Changes of state are tried once, other requests as boto3 does."""
+    """Calls the service and records each call. State changes are sent once; boto3 retries other requests."""
 
     def __init__(self, service: RunningService, history: History, name: str) -> None:
         self._history = history
@@ -41,11 +40,11 @@ class RecordedClient:
             with suppress(exceptions.BotoCoreError, exceptions.ClientError):
                 self._trying_once.generate_random(NumberOfBytes=1)
                 return
-            assert time.monotonic() < limit, "nothing is served"
+            assert time.monotonic() < limit, "the service did not recover"
             threading.Event().wait(0.05)
 
     def call(self, request: ClientRequest) -> Answer | None:
-        """Return the answer, or None if there was none; the history records every refusal."""
+        """Return the response, or None if the call failed; the history records every error."""
         call = call_of(self._name, request.operation, time.monotonic(), request.parameters)
         client = self._trying_once if request.operation in ONCE else self._client
         try:
@@ -75,7 +74,7 @@ class Worker:
         self._follow(self._workload.steps(), stop, self._pause)
 
     def read_again(self) -> None:
-        """Decrypt every acknowledged ciphertext, once the service answers."""
+        """Decrypt every acknowledged ciphertext, once the service responds."""
         self._client.wait_until_served()  # keys are enabled again by requests that are sent only once
         self._follow(self._workload.read_again(), threading.Event(), 0)
 

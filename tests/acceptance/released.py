@@ -1,4 +1,4 @@
-"""Installations of released versions, and what they answered then (``tests/releases/README.md``)."""
+"""Installations of released versions, and their recorded responses (``tests/releases/README.md``)."""
 
 import http.client
 import json
@@ -27,16 +27,16 @@ from tests.acceptance.service import Service, keystead, raw_answer
 DAY = 86400
 OAEP = padding.OAEP(padding.MGF1(hashes.SHA256()), hashes.SHA256(), None)
 OF_HOLDERS = {"DescribeShredding", "DescribeSuspension", "ListKeyMaterials", "DescribePlacement"}
-"""Own operations whose answers name the security modules, which others replace after a recovery."""
+"""Keystead operations whose responses name the security modules, which are replaced in a recovery."""
 KEPT_HEADER_PREFIXES = ("access-control-", "cache-control", "content-", "etag", "last-modified", "x-amz-")
 
 Recorded = Mapping[str, Any]
 Ask = Callable[..., dict[str, Any]]
-"""Asks for an operation by its name, with its members."""
+"""Calls an operation by name, with its members as keyword arguments."""
 
 
 class ReleasedInstallation:
-    """A copy of a released version's data, and what it answered."""
+    """A copy of a released version's data, and its recorded responses."""
 
     def __init__(self, archive: Path, folder: Path) -> None:
         """Unpack the archive."""
@@ -60,7 +60,7 @@ class ReleasedInstallation:
 
 
 def of_release_1(then: Recorded) -> dict[str, Any]:
-    """Return what was recorded of version 0.1.0 in the form of later records."""
+    """Convert the record of version 0.1.0 to the format of later records."""
 
     def call(one: Recorded, operation: str, fields: Recorded, **answer: Any) -> dict[str, Any]:
         told = {"operation": operation, "fields": fields, **answer}
@@ -102,13 +102,13 @@ def of_release_1(then: Recorded) -> dict[str, Any]:
 def raw_answer_of(
     endpoint: str, credentials: tuple[str, ...], region: str, operation: str, **members: object
 ) -> dict[str, Any]:
-    """Return the answer to a signed request for an operation; raises HTTPError."""
+    """Return the response to a signed request for an operation; raises HTTPError."""
     target = operation if "." in operation else f"TrentService.{operation}"
     return raw_answer(endpoint, variables_of(credentials, region), target, members)
 
 
 def variables_of(credentials: tuple[str, ...], region: str) -> dict[str, str]:
-    """Return the variables that tell AWS clients these credentials."""
+    """Return the environment variables that give AWS clients these credentials."""
     names = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
     return {"AWS_DEFAULT_REGION": region, **dict(zip(names, credentials, strict=False))}
 
@@ -121,7 +121,7 @@ def done(*arguments: object) -> str:
 
 
 def answer_or_error(ask: Ask, operation: str, **members: object) -> Any:
-    """Return the service's answer, or the name of its error."""
+    """Return the service's response, or its error code."""
     try:
         return ask(operation, **members)
     except HTTPError as error:
@@ -144,7 +144,7 @@ def listed(ask: Ask, operation: str, member: str, **members: object) -> Any:
 
 
 def told_of(ask: Ask, key: str, then: Recorded) -> dict[str, Any]:
-    """Return what the service tells of a key now, of what it told then."""
+    """Return the current values of everything that was recorded about a key."""
     aliases = listed(ask, "ListAliases", "Aliases", KeyId=key)
     tags = listed(ask, "ListResourceTags", "Tags", KeyId=key)
     rotations = listed(ask, "ListKeyRotations", "Rotations", KeyId=key)
@@ -192,7 +192,7 @@ def is_due(then: Recorded) -> bool:
 
 
 def assert_keys_are_unchanged(released: ReleasedInstallation, service: Service, *, by_new_modules: bool) -> None:
-    """Each account has the same keys with all their metadata."""
+    """Assert that each account has the same keys, with all their metadata."""
     for region, accounts in released.then["keys"].items():
         for name, keys in accounts.items():
             ask = released.caller(service, region, name)
@@ -206,7 +206,7 @@ def assert_keys_are_unchanged(released: ReleasedInstallation, service: Service, 
 
 
 def unlocked(released: ReleasedInstallation, service: Service, one: Recorded) -> dict[str, str]:
-    """Return the member with which the owner of a suspended key shows that it is his; empty for other requests."""
+    """Return the member that proves ownership of a suspended key; empty for other requests."""
     if "unlock" not in one:
         return {}
     ask = released.caller(service, one["region"], one["by"])
@@ -216,7 +216,7 @@ def unlocked(released: ReleasedInstallation, service: Service, one: Recorded) ->
 
 
 def assert_calls_are_answered(released: ReleasedInstallation, service: Service, calls: list[Recorded]) -> None:
-    """Each request has the recorded answer or error."""
+    """Assert that each request gets the recorded response or error."""
     ended = {name for name, end in released.then.get("sessions", {}).items() if end < time.time()}
     for one in calls:
         now = replay(service, released.then, one, {**one["fields"], **unlocked(released, service, one)})
@@ -225,7 +225,7 @@ def assert_calls_are_answered(released: ReleasedInstallation, service: Service, 
 
 
 def assert_signatures_verify(released: ReleasedInstallation, service: Service) -> None:
-    """Those of then, and new ones."""
+    """Assert that both the recorded signatures and new ones verify."""
     for one in released.then["signatures"]:
         members = {"KeyId": one["key"], "Message": one["message"], "SigningAlgorithm": one["algorithm"]}
         ask = released.caller(service, one["region"])
@@ -234,7 +234,7 @@ def assert_signatures_verify(released: ReleasedInstallation, service: Service) -
 
 
 def assert_commands_tell_the_same(released: ReleasedInstallation) -> None:
-    """The output with ``--json`` has all that was recorded."""
+    """Assert that the ``--json`` output contains everything that was recorded."""
     for one in released.then["commands"]:
         ended = keystead(*one["arguments"], "--data", str(released.data))
         assert ended.returncode in one["ok"], ended.stderr
@@ -242,7 +242,7 @@ def assert_commands_tell_the_same(released: ReleasedInstallation) -> None:
 
 
 def stored(service: Service, credentials: tuple[str, ...] | None, region: str, one: Recorded) -> dict[str, Any]:
-    """Return what matters of an answer of the storage service: no dates and ids of the request."""
+    """Send a recorded S3 request, and return its response without the request's date and IDs."""
     endpoint = service.environment["AWS_ENDPOINT_URL_S3"]
     target = quote(one["path"], "/-_.~") + (f"?{urlencode(one['query'], quote_via=quote)}" if one["query"] else "")
     body = one.get("body", "").encode()
@@ -270,12 +270,12 @@ def stored(service: Service, credentials: tuple[str, ...] | None, region: str, o
 
 
 def is_kept(header: str) -> bool:
-    """Whether an answer's header says something of the object."""
+    """Whether a response header describes the object."""
     return header.startswith(KEPT_HEADER_PREFIXES) and header not in {"x-amz-request-id", "x-amz-id-2"}
 
 
 def texts_of(element: ET.Element, above: str = "") -> Iterator[str]:
-    """Yield each text of a document with the names of the elements around it."""
+    """Yield each text node of a document with its element path."""
     path = f"{above}/{element.tag.rpartition('}')[2]}"
     text = (element.text or "").strip()
     if text and not path.endswith(("RequestId", "HostId")):
@@ -285,7 +285,7 @@ def texts_of(element: ET.Element, above: str = "") -> Iterator[str]:
 
 
 def assert_objects_are_unchanged(released: ReleasedInstallation, service: Service) -> None:
-    """Each request for objects has the recorded answer; new elements are allowed."""
+    """Assert that each S3 request gets the recorded response; new elements are allowed."""
     for one in [*released.then["s3"], *released.then.get("later_s3", [])]:
         now = stored(service, released.then["credentials"].get(one["by"]), one["region"], one)
         # Messages for people may change.
@@ -341,7 +341,7 @@ def assert_complete(released: ReleasedInstallation, service: Service, *, by_new_
 
 
 def assert_audit_trails_are_intact(released: ReleasedInstallation) -> None:
-    """They contain the recorded events, and lead to the recorded heads."""
+    """Assert that the audit trails contain the recorded events and lead to the recorded heads."""
     archive = released.folder / "archive"
     archived = ["--archive", archive] if archive.is_dir() else []
     heads = [argument for head in released.then["heads"] for argument in ("--head", head)]

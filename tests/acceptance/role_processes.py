@@ -1,4 +1,4 @@
-"""A data directory made by ``keystead up``, whose roles the test starts, configures, stops and kills itself."""
+"""A data directory created by ``keystead up``, whose services the test starts, configures and kills itself."""
 
 import atexit
 import os
@@ -42,7 +42,7 @@ ROLES = ("module-1", "module-2", "coordinator", "authentication", "cryptography"
 KINDS = {"module-1": "module", "module-2": "module"}
 PATIENCE = 30.0
 PRESENT = ("-m", "keystead")
-"""The program."""
+"""The interpreter arguments that run this checkout."""
 
 
 def days_ahead(days: int) -> tuple[str, ...]:
@@ -60,7 +60,7 @@ def template() -> Path:
 
 
 class RoleProcesses:
-    """The roles of one host, each a child process of the test. Paths are relative to the data directory."""
+    """The services of one host, each a child process of the test. Paths are relative to the data directory."""
 
     def __init__(self, data: Path, **coordinator: Any) -> None:
         """Copy the template and configure it; ``coordinator`` holds fields of the coordinator's configuration."""
@@ -82,7 +82,7 @@ class RoleProcesses:
         self._configure("coordinator", CoordinatorConfiguration, changed)
 
     def archive_to(self, archive: Path, module: str) -> None:
-        """Configure the archiver, and restart a module so that it removes archived parts at once."""
+        """Configure the archiver, and restart a module so that it removes archived audit files at once."""
         key_of_service(self.data / "audit" / "operator_key", "audit", SystemRandomness())
         configuration = AuditConfiguration("audit", "run/module-*.audit", "audit/operator_key", [str(archive)])
         (self.data / "run" / "audit.toml").write_text(dump(configuration))
@@ -96,7 +96,7 @@ class RoleProcesses:
         reconfigure(self.data / "run" / f"{role}.toml", kind, **changed)
 
     def start(self, role: str, failpoint: str | None = None) -> None:
-        """Start a role; it dies or stops at the failpoint, if one is given."""
+        """Start a service; it dies or stops at the failpoint, if one is given."""
         armed = {"KEYSTEAD_UNSAFE_FAILPOINTS": "1", "KEYSTEAD_FAILPOINT": failpoint} if failpoint else {}
         with (self.data / "logs" / f"{role}.log").open("ab") as log:
             self.processes[role] = subprocess.Popen(
@@ -108,7 +108,7 @@ class RoleProcesses:
             )
 
     def start_all(self) -> None:
-        """Start every role, and return once clients are served."""
+        """Start every service, and return once clients are served."""
         for role in ROLES:
             self.start(role)
         self.wait_until_served()
@@ -124,7 +124,7 @@ class RoleProcesses:
             time.sleep(0.1)
 
     def kill(self, role: str) -> None:
-        """Kill a role."""
+        """Kill a service."""
         self.processes[role].send_signal(signal.SIGKILL)
         self.processes[role].wait()
 
@@ -135,22 +135,22 @@ class RoleProcesses:
         self.wait_until_served()
 
     def wait_until_killed(self, role: str) -> None:
-        """Return once a failpoint has killed the role."""
+        """Wait until a failpoint has killed the service."""
         assert self.processes[role].wait(PATIENCE) == -signal.SIGKILL, self.logs()
 
     def wait_until_stopped(self, role: str) -> None:
-        """Return once a failpoint has stopped the role."""
+        """Wait until a failpoint has stopped the service."""
         process, begun = psutil.Process(self.processes[role].pid), time.monotonic()
         while process.status() != psutil.STATUS_STOPPED:
             assert time.monotonic() - begun < PATIENCE, self.logs()
             time.sleep(0.01)
 
     def resume(self, role: str) -> None:
-        """Continue a stopped role."""
+        """Continue a stopped service."""
         self.processes[role].send_signal(signal.SIGCONT)
 
     def end(self) -> None:
-        """Kill every role."""
+        """Kill every service."""
         for role in self.processes:
             self.kill(role)
 
@@ -166,7 +166,7 @@ class RoleProcesses:
         )
 
     def operator(self, name: str = "operator") -> OperatorIdentity:
-        """Return the operator identity of the person, or of a role."""
+        """Return the operator identity of the person or of a service."""
         return operator_identity(str(self.data / name / "operator_key"))
 
     @property
@@ -175,13 +175,13 @@ class RoleProcesses:
         return f"unix:{self.data}/run/coordinator.sock"
 
     def logs(self) -> str:
-        """Return the end of each role's log."""
+        """Return the end of each service's log."""
         return "\n".join(f"== {one.name}\n{one.read_text()[-4000:]}" for one in sorted((self.data / "logs").glob("*")))
 
 
 @contextmanager
 def running_roles(data: Path, **coordinator: Any) -> Iterator[RoleProcesses]:
-    """Run all roles for the duration of the block."""
+    """Run all services for the duration of the block."""
     roles = RoleProcesses(data, **coordinator)
     try:
         roles.start_all()
@@ -191,7 +191,7 @@ def running_roles(data: Path, **coordinator: Any) -> Iterator[RoleProcesses]:
 
 
 def reconfigure(path: Path, kind: Any, **changed: Any) -> None:
-    """Change fields of a role's configuration, which is of this kind, for its next start."""
+    """Change fields of a service's configuration, whose type is ``kind``, for its next start."""
     configuration = msgspec.convert(tomllib.loads(path.read_text()), kind)
     path.write_text(dump(msgspec.structs.replace(configuration, **changed)))
 

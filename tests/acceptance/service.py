@@ -43,11 +43,10 @@ from tests.simulators.policies import policy_allowing_shredding
 REPOSITORY = Path(__file__).resolve().parents[2]
 START_LIMIT = 60.0
 SHREDDABLE = policy_allowing_shredding("000000000000")
-"""Lets the root user do everything with a key, and end it."""
+"""Lets the root user do everything with a key, including shredding it."""
 UNLIMITED = ("--request-quota", "all=inf")
-"""For tests that ask more often than an account may by default."""
+"""For tests that exceed an account's default request quotas."""
 AS_SHIPPED = ()
-"""The quotas that a newcomer has."""
 ON_POSTGRESQL = os.environ.get("KEYSTEAD_TEST_POSTGRESQL", "") not in {"", "0"}
 
 
@@ -58,16 +57,16 @@ def only_sqlite(reason: str) -> pytest.MarkDecorator:
 
 @cache
 def server() -> PostgresqlServer:
-    """Return the server of this process, which ends with it."""
+    """Return this process's PostgreSQL server, which is started on first use and ends with the process."""
     stack = ExitStack()
     atexit.register(stack.close)
     return stack.enter_context(running_server())
 
 
 def of_repository(data: Path, *arguments: str) -> dict[str, str]:
-    """Return the variable that tells ``keystead up`` with these arguments where each region has its keys.
+    """Return the variable that names each region's database for ``keystead up`` with these arguments.
 
-    What is in SQLite files, such as a restored backup, is moved.
+    Keys in SQLite files, such as a restored backup, are moved into the database.
     """
     if not ON_POSTGRESQL:
         return {}
@@ -118,7 +117,7 @@ def store(data: Path, *changes: tuple[str, Sequence[Value]]) -> None:
 
 
 def lose_repository(data: Path) -> None:
-    """Leave an empty database, or no file. The service must be stopped."""
+    """Empty the database or delete its file. The installation must be stopped."""
     repository = repository_of(data)
     if is_url(repository):
         server().empty(urlsplit(repository).path.removeprefix("/"))
@@ -177,7 +176,9 @@ class Service:
             except queue.Empty:
                 line = None
             if line is None:
-                message = f"keystead ended, or waited too long, before {text!r}:\n{''.join(self.lines)}\n{self.logs()}"
+                message = (
+                    f"keystead exited or timed out before printing {text!r}:\n{''.join(self.lines)}\n{self.logs()}"
+                )
                 raise AssertionError(message)
             if text in line:
                 return line
@@ -210,13 +211,13 @@ class Service:
         )
 
     def role(self, name: str) -> psutil.Process:
-        """Return the process of a role, or of ``supervise``."""
+        """Return the process of a service, or of ``supervise``."""
         for process in psutil.Process(self.process.pid).children(recursive=True):
             with suppress(psutil.NoSuchProcess):  # it has ended, and may be a zombie
                 command = " ".join(process.cmdline())
                 if f"{name}.toml" in command or (name == "supervise" and " supervise" in command):
                     return process
-        message = f"no process plays {name}\n{self.logs()}"
+        message = f"no process is running for {name}\n{self.logs()}"
         raise AssertionError(message)
 
     @property
@@ -225,11 +226,11 @@ class Service:
         return f"unix:{self.data}/run/coordinator.sock"
 
     def operator(self, name: str = "operator") -> OperatorIdentity:
-        """Return the operator identity of the person, or of a role."""
+        """Return the operator identity of the person or of a service."""
         return operator_identity(str(self.data / name / "operator_key"))
 
     def logs(self) -> str:
-        """Return the roles' logs."""
+        """Return the services' logs."""
         return "\n".join(
             f"== {path.name}\n{path.read_text()[-4000:]}" for path in sorted((self.data / "logs").glob("*"))
         )
@@ -257,7 +258,7 @@ class Service:
 def running(
     data: Path, *arguments: str, quotas: Sequence[str] = UNLIMITED, environment: Mapping[str, str] | None = None
 ) -> Iterator[Service]:
-    """Run a service for the duration of the block."""
+    """Run ``keystead up`` for the duration of the block."""
     service = Service(data, *arguments, quotas=quotas, environment=environment)
     try:
         yield service
@@ -272,14 +273,14 @@ def running(
 def own_operation(
     endpoint: str, environment: Mapping[str, str], operation: str, members: Mapping[str, Any]
 ) -> dict[str, Any]:
-    """Return the answer to a signed request for an operation that AWS clients do not have."""
+    """Return the response to a signed request for a Keystead operation that AWS clients do not have."""
     return raw_answer(endpoint, environment, f"Keystead.{operation}", members)
 
 
 def raw_answer(
     endpoint: str, environment: Mapping[str, str], target: str, members: Mapping[str, Any]
 ) -> dict[str, Any]:
-    """Return the members of an answer without any client's changes; raises HTTPError."""
+    """Return the members of a response, unaltered by any SDK; raises HTTPError."""
     names = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
     credentials = Credentials(*(environment.get(name) for name in names))
     headers = {"Content-Type": "application/x-amz-json-1.1", "X-Amz-Target": target}
@@ -299,7 +300,7 @@ def keystead(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 def policy_without_use(arn: str) -> str:
-    """Return a policy that lets an account manage a key but nobody use it."""
+    """Return a policy that lets an account manage a key, but denies using it."""
     root = {"AWS": f"arn:aws:iam::{arn.split(':')[4]}:root"}
     use = ["kms:Encrypt", "kms:Decrypt", "kms:GenerateDataKey", "kms:Sign"]
     statements = [

@@ -1,4 +1,4 @@
-"""A further storage service beside ``keystead up --storage``, which the test may kill or point at another store."""
+"""An additional storage service beside ``keystead up --storage``, which the test may kill or point at another store."""
 
 import subprocess
 import sys
@@ -74,7 +74,7 @@ class StorageProcess:
 
 @contextmanager
 def running_storage(data: Path, gateway: Gateway | None = None) -> Iterator[StorageProcess]:
-    """Run a further storage service within the block."""
+    """Run an additional storage service within the block."""
     process = StorageProcess(data, gateway)
     try:
         process.start()

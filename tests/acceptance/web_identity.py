@@ -1,4 +1,4 @@
-"""A service that knows a Kubernetes cluster and an identity provider, and the environment that both give programs."""
+"""An installation that trusts a Kubernetes cluster and an identity provider, and their clients' environments."""
 
 import json
 import time
@@ -23,7 +23,7 @@ _POLICY = {"Statement": {"Effect": "Allow", "Action": "kms:*", "Resource": "*"}}
 
 
 class Cluster(msgspec.Struct, frozen=True):
-    """The service, the provider, and a folder that programs see."""
+    """The installation, the identity provider, and a directory that client programs can read."""
 
     service: Service
     provider: IdentityProvider
@@ -43,7 +43,7 @@ class Cluster(msgspec.Struct, frozen=True):
 
 
 def claims_of_pod(**changed: Any) -> dict[str, Any]:
-    """Return the claims in the token of a pod that starts now, but for those that are ``changed``."""
+    """Return the token claims of a pod that starts now; ``changed`` overrides them."""
     now = int(time.time())
     return {"iss": URL, "aud": [AUDIENCE], "sub": SUBJECT, "iat": now, "nbf": now, "exp": now + 600, **changed}
 
@@ -61,7 +61,7 @@ def trust(issuer: str, subject: str) -> str:
 
 @contextmanager
 def cluster(folder: Path) -> Iterator[Cluster]:
-    """Run a service in which a service account may take one role, and the person at the provider another one."""
+    """Run an installation in which a service account may assume one role, and the provider's user another."""
     certificate = for_localhost(folder)
     provider = IdentityProvider(certificate)
     host = provider.url.removeprefix("https://")

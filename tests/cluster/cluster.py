@@ -1,4 +1,4 @@
-"""An empty cluster, an empty database and an operator's machine, in a network that leads nowhere else."""
+"""An empty Kubernetes cluster, an empty database and an operator's machine, in an isolated network."""
 
 import os
 import shlex
@@ -38,7 +38,7 @@ class Cluster:
         self._hosts = hosts
 
     def shell(self, *commands: str) -> list[str]:
-        """Return a command line that runs these commands where the names of the cluster are known."""
+        """Return a command line that runs these commands with the cluster's host names resolvable."""
         entering = (
             shlex.join(("mount", "--bind", str(self._hosts), "/etc/hosts")),
             f"cd {shlex.quote(str(self.desk))}",
@@ -48,7 +48,7 @@ class Cluster:
         return ["env", "-i", *variables, "unshare", "--mount", "bash", "-euo", "pipefail", "-c", script]
 
     def attempt(self, *commands: str) -> subprocess.CompletedProcess[str]:
-        """Type commands, until one fails."""
+        """Run shell commands until one fails."""
         return subprocess.run(
             self.shell(*commands),
             stdin=subprocess.DEVNULL,
@@ -59,7 +59,7 @@ class Cluster:
         )
 
     def type(self, *commands: str) -> str:
-        """Return what commands print; fails if one of them fails."""
+        """Run shell commands and return their output; fail if one of them fails."""
         ended = self.attempt(*commands)
         assert ended.returncode == 0, "\n".join((self.kubelet.logs(), *commands, ended.stdout, ended.stderr))
         return ended.stdout.strip()
@@ -69,7 +69,7 @@ class Cluster:
 def new_cluster(folder: Path, images: Mapping[str, Image]) -> Iterator[Cluster]:
     """Run a cluster within the block, in which this thread is on the operator's machine.
 
-    Pods know that machine as ``db.example`` and ``bucket.example``. The operator's folder has ``deploy`` of the
+    Pods know that machine as ``db.example`` and ``bucket.example``. The operator's directory has ``deploy`` of the
     checkout, and the database's ``password`` and certificate, ``database.crt``.
     """
     desk = folder / "desk"
@@ -94,7 +94,7 @@ def new_cluster(folder: Path, images: Mapping[str, Image]) -> Iterator[Cluster]:
 
 
 def _programs(folder: Path) -> Path:
-    """Return a new folder with helm and kubectl."""
+    """Return a new directory with helm and kubectl."""
     programs = folder / "bin"
     programs.mkdir()
     (programs / "helm").symlink_to(program("helm"))
@@ -111,7 +111,7 @@ def _programs(folder: Path) -> Path:
 
 @contextmanager
 def _database(desk: Path) -> Iterator[None]:
-    """Run a server that demands TLS and a password."""
+    """Run a PostgreSQL server that requires TLS and a password."""
     with running_server() as server:
         server.query("CREATE DATABASE keystead")
         server.query(f"ALTER USER keystead PASSWORD '{_PASSWORD}'")

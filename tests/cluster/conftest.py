@@ -12,7 +12,7 @@ from tests.cluster.containers import PROGRAM_0_2, Image, keystead_image
 
 @pytest.fixture(scope="session")
 def images(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Image]:
-    """Return images by the names that the page has for them. Those of this checkout may not call setrlimit."""
+    """Return the images by their names in the how-to guide. Images of this checkout may not call setrlimit."""
     folder = tmp_path_factory.mktemp("images")
     shutil.unpack_archive(PROGRAM_0_2, folder)
     present = keystead_image(REPOSITORY / "src" / "keystead", folder / "present", may_set_limits=False)

@@ -35,7 +35,7 @@ class Image(msgspec.Struct, frozen=True):
 
 
 def keystead_image(package: Path, folder: Path, *, may_set_limits: bool) -> Image:
-    """Return what the Containerfile builds, of this package and the libraries of the tests."""
+    """Return the equivalent of the Containerfile's image, from this package and the tests' libraries."""
     python = Path(sys.executable).resolve()
     libraries = Path(sysconfig.get_path("purelib")).relative_to(sys.prefix)
     shutil.copytree(package, folder / "src" / "keystead", ignore=shutil.ignore_patterns("__pycache__"))
@@ -61,7 +61,7 @@ def keystead_image(package: Path, folder: Path, *, may_set_limits: bool) -> Imag
 
 
 def mount(source: Path | str, target: Path | str, *, is_written: bool = False) -> tuple[str, ...]:
-    """Return arguments of bubblewrap, which by itself would make the folders on the way for root alone."""
+    """Return bubblewrap arguments for a mount; without ``--dir``, only root could enter its parent directories."""
     return "--dir", str(Path(target).parent), "--bind" if is_written else "--ro-bind", str(source), str(target)
 
 

@@ -33,10 +33,10 @@ def program(name: str) -> Path:
 
 
 def eventually(found: Callable[[], T], what: str) -> T:
-    """Return the first result that is true."""
+    """Poll until a function returns a true result, and return that result."""
     limit = time.monotonic() + PATIENCE
     while not (result := found()):
-        assert time.monotonic() < limit, f"waited in vain for {what}"
+        assert time.monotonic() < limit, f"timed out waiting for {what}"
         threading.Event().wait(2)
     return result
 
@@ -67,7 +67,7 @@ class Api:
         self._token = token
 
     def ask(self, method: str, path: str, body: Object | None = None) -> Object:
-        """Return the answer; it is empty if the object is not there, or was replaced."""
+        """Return the response; it is empty if the object does not exist or was replaced."""
         kind = "merge-patch+json" if method == "PATCH" else "json"
         headers = {"Authorization": f"Bearer {self._token}", "Content-Type": f"application/{kind}"}
         with closing(HTTPSConnection("localhost", _PORT, context=self._tls, timeout=PATIENCE)) as connection:

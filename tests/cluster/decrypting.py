@@ -1,6 +1,6 @@
-"""A client that decrypts the file ``sealed`` until its input ends, and then prints what came of its requests.
+"""A client that decrypts the file ``sealed`` until its input ends, and then prints the outcome of each request.
 
-It repeats no request, and each one has a new connection.
+Requests are never retried, and each uses a new connection.
 """
 
 import json

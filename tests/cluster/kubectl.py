@@ -1,6 +1,6 @@
 """``kubectl --namespace NAME exec [--stdin] POD --container NAME -- COMMAND``, for which a real kubelet has a server.
 
-Its first argument is the folder of the pods.
+Its first argument is the directory that contains the pods.
 """
 
 import argparse

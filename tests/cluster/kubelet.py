@@ -15,7 +15,7 @@ from tests.cluster.pods import Pod
 _NODES = ("node-1", "node-2")
 _FIRST_ADDRESS = 10
 _MOST_PODS = 240
-"""In the whole life of a cluster: no address is used twice."""
+"""The limit over a cluster's lifetime, because addresses are never reused."""
 
 
 class Kubelet:
@@ -23,9 +23,9 @@ class Kubelet:
         self, api: Api, folder: Path, network: Network, names: networking.Names, images: Mapping[str, Image]
     ) -> None:
         self.pods: dict[str, Pod] = {}
-        """All that ever ran, by their unique ids."""
+        """Every pod that ever ran, by UID."""
         self.stopped: list[tuple[str, set[str]]] = []
-        """The name of each pod that was deleted, with those of the pods that were ready then."""
+        """The name of each deleted pod, with the names of the pods that were ready at that time."""
         self.disks = folder / "disks"
         self._api, self._folder, self._network, self._names, self._images = api, folder, network, names, images
         self._threads = ThreadPoolExecutor(_MOST_PODS)

@@ -1,4 +1,4 @@
-"""What the name server and the network plugin of a cluster do: names of services, and network policies."""
+"""Stands in for a cluster's DNS and network plugin: service names and network policies."""
 
 import subprocess
 import time
@@ -9,7 +9,7 @@ from tests.acceptance.network import Namespace
 from tests.cluster.control_plane import Api, Object
 
 _REMEMBERED = 30.0
-"""Seconds for which CoreDNS, as clusters configure it, answers with the former address of a pod."""
+"""How long CoreDNS, as clusters configure it, returns a pod's former address."""
 _SIZE = 1 << 13
 
 

@@ -1,4 +1,4 @@
-"""What an operator does in several tests, by the page."""
+"""Operator procedures from the Kubernetes how-to guide that several tests use."""
 
 import json
 import shlex
@@ -39,7 +39,7 @@ def install(cluster: Cluster, founding: str = "", values: str = "", prepared: Se
 
 
 def as_client(cluster: Cluster, *commands: str) -> str:
-    """Return the last line that commands print after those that connect a client."""
+    """Connect a client, run these commands, and return the last line of their output."""
     return cluster.type(*section("Connect a client"), *commands).splitlines()[-1]
 
 
@@ -79,7 +79,7 @@ def versions(cluster: Cluster) -> dict[str, str]:
 
 
 def volumes(cluster: Cluster) -> dict[str, str]:
-    """Return the names of the volumes by those of their claims."""
+    """Return the volume names by claim name."""
     claims = json.loads(cluster.type(f"{KUBE} get persistentvolumeclaims --output json"))["items"]
     return {one["metadata"]["name"]: one["spec"]["volumeName"] for one in claims}
 
@@ -94,7 +94,7 @@ def bucket(cluster: Cluster) -> Iterator[None]:
 
 
 def keep(cluster: Cluster, safe: Path) -> None:
-    """Copy what the page has operators keep outside of the cluster, with a client's files."""
+    """Copy the files that the guide has operators store outside the cluster, and a client's files."""
     shutil.copytree(cluster.desk / "medium", safe / "medium")
     for name in ("FILE.backup", "passphrase", "operator_key", "credentials", "sealed"):
         shutil.copy(cluster.desk / name, safe)

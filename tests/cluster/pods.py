@@ -1,4 +1,4 @@
-"""The life of one pod, as a kubelet leads it: volumes, containers in their order, probes, restarts and the end."""
+"""A pod's life cycle under a kubelet: volumes, container start order, probes, restarts and termination."""
 
 import re
 import ssl
@@ -23,11 +23,11 @@ from tests.cluster.control_plane import PATIENCE, Api, Object
 _BACKOFF = 10.0
 _LOOK = 0.5
 _PROBING = threading.Semaphore(2)
-"""Probes wait for their turn and have no time limit, so that a busy machine is slow and nothing worse."""
+"""Probes queue here and ignore their own timeouts, so a busy machine makes tests slow but does not fail them."""
 
 
 class Container:
-    """Runs a command until it is stopped, or has ended for good."""
+    """Runs a command until it is stopped or exits without a restart."""
 
     def __init__(self, spec: Object, command: list[str], entrance: Path, network: Namespace, policy: str) -> None:
         self.spec, self.entrance = spec, entrance
@@ -118,7 +118,7 @@ class Pod:
         self.containers: dict[str, Container] = {}
         self.is_deleted = threading.Event()
         self.rules = ""
-        """Those of its firewall."""
+        """The pod's current firewall rules."""
         self._api, self._spec = api, found["spec"]
         self._path = f"/api/v1/namespaces/{found['metadata']['namespace']}/pods/{self.name}"
         self._reported: Object = {}
@@ -169,7 +169,7 @@ class Pod:
             one.stop(deadline)
 
     def _prepare(self, images: Mapping[str, Image], hosts: Path, disks: Path) -> bool:
-        """Return whether all that the containers need is there."""
+        """Prepare the containers, and return whether everything that they need exists."""
         try:
             folders = {
                 one["name"]: volumes.prepare(self._api, self.found, one, self.folder / "volumes" / one["name"], disks)

@@ -1,4 +1,4 @@
-"""Volumes of pods as folders, with the owners, modes and links that a kubelet gives them."""
+"""Volumes of pods as directories, with the owners, modes and links that a kubelet gives them."""
 
 import os
 import shutil
@@ -13,7 +13,7 @@ _VOLUMES = "/api/v1/persistentvolumes"
 
 
 class MissingError(Exception):
-    """A pod needs what does not exist, and waits for it."""
+    """A resource that a pod needs does not exist yet, so the pod waits."""
 
 
 def provision(api: Api, disks: Path) -> None:
@@ -38,7 +38,7 @@ def provision(api: Api, disks: Path) -> None:
 
 
 def prepare(api: Api, pod: Object, volume: Object, folder: Path, disks: Path) -> Path:
-    """Return the folder with a volume of a pod; raises MissingError."""
+    """Return the directory with a volume of a pod; raises MissingError."""
     security = pod["spec"]["securityContext"]
     group = security.get("fsGroup")
     if claim := volume.get("persistentVolumeClaim"):
@@ -67,7 +67,7 @@ def read(api: Api, pod: Object, kind: str, name: str, *, optional: bool = False)
     """Return an object in the namespace of a pod; raises MissingError."""
     found = api.ask("GET", f"/api/v1/namespaces/{pod['metadata']['namespace']}/{kind}/{name}")
     if not found and not optional:
-        raise MissingError(f"there is no {name} among the {kind}")
+        raise MissingError(f"{kind}/{name} does not exist")
     return found
 
 
@@ -86,7 +86,7 @@ def _files(api: Api, pod: Object, source: Object) -> dict[str, bytes]:
 
 
 def contents(api: Api, pod: Object, secret: Object | None, configuration: Object | None) -> dict[str, bytes]:
-    """Return what a secret or a configuration map has; raises MissingError."""
+    """Return the data of a Secret or ConfigMap; raises MissingError."""
     named = secret or configuration or {}
     kind, name = "secrets" if secret else "configmaps", named.get("secretName") or named["name"]
     found = read(api, pod, kind, name, optional=named.get("optional", False))

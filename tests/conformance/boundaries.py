@@ -22,9 +22,9 @@ FORMS = {
     "XksProxyUriPathType": ("/", "a", "/kms/xks/v1"),
     "XksProxyVpcEndpointServiceNameType": ("com.amazonaws.vpce.us-east-1.vpce-svc-", "a", ""),
 }
-"""How text of a pattern begins, goes on and ends, where a row of letters would not match it."""
+"""Prefix, filler and suffix of a matching string, for patterns that plain letters do not match."""
 STRANGERS = " !\u0100-"
-"""Characters of which each pattern forbids one."""
+"""Every pattern forbids at least one of these characters."""
 
 
 class Case(NamedTuple):
@@ -159,7 +159,7 @@ def _not_matching(shape: Shape) -> str:
         changed = text[:-1] + stranger
         if re.fullmatch(shape.metadata["pattern"], changed, re.ASCII) is None:
             return changed
-    message = f"no value breaks the pattern of {shape.name}: name a character in STRANGERS"
+    message = f"no value breaks the pattern of {shape.name}: name a character in FORBIDDEN_CHARACTERS"
     raise AssertionError(message)
 
 

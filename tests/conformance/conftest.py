@@ -26,7 +26,7 @@ def own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Service | None]:
         yield None
         return
     folder = tmp_path_factory.mktemp("keystead")
-    nothing = folder / "key-stores.toml"  # nothing stands behind them, but they are there
+    nothing = folder / "key-stores.toml"  # enables key stores, without any backend
     nothing.touch()
     regions = ("--region", "us-east-1", "--region", ELSEWHERE)
     with running(folder / "data", *regions, "--key-stores", str(nothing)) as service:
@@ -72,7 +72,7 @@ def elsewhere(connect: Callable[..., Any]) -> Any:
 def once(connect: Callable[..., Any]) -> Any:
     """Return a client that retries only throttled requests.
 
-    SDKs also repeat requests that exceed any other limit.
+    SDKs also retry requests that exceed any other limit.
     """
     client = connect(1)
     client.meta.events.register("needs-retry.kms", pause)
@@ -80,7 +80,7 @@ def once(connect: Callable[..., Any]) -> Any:
 
 
 def pause(response: tuple[Any, dict[str, Any]] | None, attempts: int, **_: object) -> float | None:
-    """Return the seconds to wait before repeating a throttled request, or None for any other answer."""
+    """Return the seconds to wait before retrying a throttled request, or None for any other response."""
     if response is None or response[1].get("Error", {}).get("Code") != "ThrottlingException":
         return None
     return random() * min(2.0 ** (attempts - 1), 20.0)

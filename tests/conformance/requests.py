@@ -1,4 +1,4 @@
-"""Requests by operation name, and for each operation on a key one that succeeds."""
+"""Helpers to send requests by operation name, and a valid request for each operation on a key."""
 
 import json
 from collections.abc import Callable
@@ -50,11 +50,10 @@ CRYPTOGRAPHIC = (
 )
 """Operations that use a key's material."""
 OF_IMPORTED = frozenset({"DeleteImportedKeyMaterial", "GetParametersForImport", "ImportKeyMaterial"})
-"""Operations on keys whose material their owner brings."""
+"""Operations on keys with imported material."""
 MATERIAL = b"the owner's first material......"
 FOREVER = {"ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE"}
 NAMED_OTHERWISE = frozenset({"CreateAlias", "DeleteAlias", "ReEncrypt", "UpdateAlias"})
-"""Operations without the member ``KeyId``."""
 SIGNING = {"Message": MESSAGE, "SigningAlgorithm": "ECDSA_SHA_256"}
 MAC = {"Message": MESSAGE, "MacAlgorithm": "HMAC_SHA_256"}
 KEM = {"EncapsulationAlgorithm": "ML_KEM"}
@@ -62,14 +61,14 @@ CONTEXT = {"department": "research"}
 
 
 def send(client: Any, operation: str, **members: Any) -> dict[str, Any]:
-    """Send a request and return the members of the answer."""
+    """Send a request and return the members of the response."""
     answer: dict[str, Any] = getattr(client, xform_name(operation))(**members)
     del answer["ResponseMetadata"]
     return answer
 
 
 def refusal(client: Any, operation: str, **members: Any) -> tuple[str, str]:
-    """Return the name and message of a request's error, or empty strings."""
+    """Send a request that must fail, and return its error code and message."""
     with pytest.raises(ClientError) as caught:
         send(client, operation, **members)
     response = caught.value.response
@@ -130,7 +129,7 @@ def principal_of(key: dict[str, Any], name: str = "alice") -> str:
 
 
 def new_grant(client: Any, key: dict[str, Any], **members: Any) -> dict[str, Any]:
-    """Grant a principal of the key's account DescribeKey, or what the members say."""
+    """Grant DescribeKey to a principal of the key's account; ``members`` overrides the request."""
     grant = {"KeyId": key["KeyId"], "GranteePrincipal": principal_of(key), "Operations": ["DescribeKey"], **members}
     return send(client, "CreateGrant", **grant)
 
@@ -200,4 +199,4 @@ MEMBERS: dict[str, Callable[[Any, dict[str, Any]], dict[str, Any]]] = {
     "Verify": _verify,
     "VerifyMac": _verify_mac,
 }
-"""Members beside the key's id."""
+"""For each operation, a function that returns the request's members other than the key ID."""

@@ -1,4 +1,4 @@
-"""Debian's Docker with images that are made here, because no test reaches a registry."""
+"""Debian's Docker with locally built images, because tests cannot reach a registry."""
 
 import os
 import shlex
@@ -19,13 +19,13 @@ _DEBIAN = (
     f" --customize-hook='upload {_TRUSTED} /etc/trusted.pem' bookworm -"
     " | docker import --change 'ENV PIP_CERT=/etc/trusted.pem' - debian:bookworm-slim"
 )
-"""Its pip trusts whom this machine does."""
+"""The image's pip trusts the same certificate authorities as this machine."""
 _POSTGRESQL = f"docker build --tag postgres:17 {Path(__file__).with_name('postgres')}"
 _CONTROL_GROUP = "keystead-test-containers"
 
 
 class Engine:
-    """The folder of a Docker engine, and the shell of its operator."""
+    """A Docker engine's directory, and its operator's shell."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -58,17 +58,17 @@ class Engine:
         _remove_control_groups()
 
     def make_base_images(self) -> None:
-        """Make what stands in for the images of Debian and of PostgreSQL; it needs Debian's packages."""
+        """Build substitutes for the Debian and PostgreSQL images; this needs Debian's packages."""
         self.type(_DEBIAN, _POSTGRESQL)
 
     def attempt(self, *commands: str) -> subprocess.CompletedProcess[str]:
-        """Type commands into one shell, until one fails."""
+        """Run commands in one shell until one fails."""
         shell = ["bash", "-euo", "pipefail", "-c", "\n".join(commands)]
         streams = {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True}
         return subprocess.run(shell, cwd=self._folder, env=self._environment, check=False, **streams)
 
     def type(self, *commands: str) -> str:
-        """Return what commands print; fails if one of them fails."""
+        """Run commands and return their output; fail if one of them fails."""
         ended = self.attempt(*commands)
         if ended.returncode:
             logs = self.attempt("docker ps --all --quiet | xargs -n 1 docker logs --tail 10 2>&1").stdout

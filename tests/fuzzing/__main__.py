@@ -1,4 +1,4 @@
-"""Fuzz the parsers, guided by coverage: ``python -m tests.fuzzing [NAME]...``. Keeps inputs with faults in FAULTS."""
+"""Coverage-guided fuzzing: ``python -m tests.fuzzing [NAME]...``. Failing inputs go to ``build/fuzzing``."""
 
 import re
 import subprocess
@@ -16,7 +16,7 @@ PROCESSES = 2
 
 
 def fuzz(name):
-    """Fuzz a target in a process of its own, and print how many inputs it had. Return whether it has no fault."""
+    """Fuzz a target in its own process, print the number of inputs, and return whether all of them passed."""
     started = time.monotonic()
     inputs = TARGETS[name].inputs * 1_000 * max(TIMES, 1)
     with TemporaryDirectory(dir=FAULTS) as folder:

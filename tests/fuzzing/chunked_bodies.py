@@ -36,7 +36,7 @@ _CHUNK = re.compile(rb"([0-9a-fA-F]{1,16})(?:;[^\n]*)?(?:\r?\n|\r?\Z)")
 
 
 def check(data):
-    """The first bytes say how the body is signed, and where the network splits it."""
+    """Check one input, whose first two bytes choose how the body is signed and where the network splits it."""
     kind, place, sent = int.from_bytes(data[:1]), int.from_bytes(data[1:2]), data[2:]
     headers, middle = _HEADERS | _KINDS[kind % len(_KINDS)], len(sent) * place // 255
     whole = _LOOP.run_until_complete(_read(headers, sent))

@@ -45,7 +45,7 @@ _READERS = (
 
 
 def check_xml(data):
-    """What the object store gets has the meaning that was judged here."""
+    """Check that the XML sent to the object store means the same as the XML that was authorized."""
     try:
         root = parse_document(data)
     except ServiceError:

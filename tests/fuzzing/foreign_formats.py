@@ -1,4 +1,4 @@
-"""What other programs write for operators and modules: keys and signatures of OpenSSH, and attestation documents."""
+"""Formats that other programs produce: OpenSSH keys and signatures, and attestation documents."""
 
 import json
 from pathlib import Path
@@ -27,7 +27,7 @@ OPENSSH_SEEDS = (
 
 
 def check_openssh(data):
-    """Nobody without the key changes a signature, and every public key has one line."""
+    """Check that signatures are not malleable, and that public keys survive a round trip."""
     text = data.decode("latin-1")
     public = _accepted(OperatorPublic.from_line, text)
     assert public is None or OperatorPublic.from_line(public.line()) == public
@@ -44,7 +44,7 @@ def check_openssh(data):
 
 
 def _accepted(read, data):
-    """Return what was read, or None if it was refused."""
+    """Return the parsed value, or None if it was rejected."""
     try:
         return read(data)
     except FormatError:
@@ -52,7 +52,7 @@ def _accepted(read, data):
 
 
 def _attestation_documents():
-    """Yield the document of the vectors, and what else they make of it."""
+    """Yield the test vectors' document with each vector's edits applied."""
     vectors = json.loads((Path(__file__).parents[2] / "spec/vectors/attested-recipients.json").read_text())
     for vector in vectors["vectors"]:
         document = bytes.fromhex(vectors["document"])
@@ -65,7 +65,7 @@ ATTESTATION_SEEDS = tuple(_attestation_documents())
 
 
 def check_attestation(data):
-    """Another parser finds the same in a document."""
+    """Check that an independent CBOR parser reads the same values from a document."""
     document = _accepted(attestation.decode, data)
     if document is not None:
         protected, _, payload, signature = cbor2.loads(data)

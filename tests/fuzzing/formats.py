@@ -1,4 +1,4 @@
-"""Everything that Keystead writes itself, and what OpenSSH and AWS Nitro write: one value has one encoding."""
+"""Checks that each value has exactly one encoding, in Keystead's own formats and OpenSSH public keys."""
 
 import json
 import pkgutil
@@ -60,7 +60,7 @@ def _blobs(value):
 
 
 def _reencoded(number, encoded):
-    """Return the encoding of what was decoded, or None if it was refused."""
+    """Decode and encode again; return None if the input was rejected."""
     decode, encode = _FORMATS[number]
     try:
         value = decode(encoded)
@@ -70,7 +70,7 @@ def _reencoded(number, encoded):
 
 
 def check(data):
-    """The first byte is the number of the format."""
+    """Check one input, whose first byte chooses the format."""
     if data:
         assert _reencoded(data[0] % len(_FORMATS), data[1:]) in (None, data[1:])
 
@@ -79,4 +79,4 @@ _ENCODED = dict.fromkeys(blob for file in sorted(_VECTORS) for blob in _blobs(js
 SEEDS = tuple(
     bytes((number,)) + blob for blob in _ENCODED for number in range(len(_FORMATS)) if _reencoded(number, blob) == blob
 )
-"""Each vector once for each format that it has."""
+"""Each test vector, once for every format that decodes it."""

@@ -1,4 +1,4 @@
-"""HTTP: requests do not depend on how the network splits them, and are the same when they are written again."""
+"""HTTP parsing: requests do not depend on how the network splits them, and survive a round trip."""
 
 from keystead.transport.http.parsing import HeldBytes, Limits, RequestReader, RequestRejected
 
@@ -17,7 +17,7 @@ SEEDS = (
 
 
 def check(data):
-    """The first byte says where the network splits the rest."""
+    """Check one input, whose first byte chooses where the network splits the rest."""
     place, stream = data[:1], data[1:]
     middle = len(stream) * int.from_bytes(place) // 255
     whole = _read(stream)

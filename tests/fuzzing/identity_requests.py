@@ -1,4 +1,4 @@
-"""What clients of the identity service send: forms and tokens of identity providers. And the keys of these."""
+"""Input of the identity service: query forms, and the tokens and key sets of identity providers."""
 
 import json
 from contextlib import suppress
@@ -44,7 +44,7 @@ def _flat(value, name):
 
 
 def check_form(data):
-    """A form that is accepted says the same when it is written again."""
+    """Check that an accepted form survives a round trip."""
     with suppress(ServiceError):
         form = decode(data)
         pairs = [("Action", form.action), ("Version", VERSIONS[form.service]), *_flat(form.parameters, "")]
@@ -53,13 +53,13 @@ def check_form(data):
 
 
 def check_token(data):
-    """Nobody but the issuer makes a token that is accepted, in any other bytes than his."""
+    """Check that only the exact bytes that the issuer signed are accepted as a token."""
     with suppress(ServiceError):
         read_token(data.decode("latin-1"), [_ISSUER], _NOW * 1000)
         assert data in TOKEN_SEEDS
 
 
 def check_keys(data):
-    """A set that is accepted has the same keys when it is written again."""
+    """Check that an accepted key set survives a round trip."""
     with suppress(FormatError):
         assert read_key_set(json.dumps(strict_json(data)).encode()) == read_key_set(data)

@@ -1,6 +1,6 @@
-"""The whole way from a provider, a tenant or another host into the identity store and its audit trail.
+"""End-to-end fuzzing of input from a provider, a tenant or another host into the identity store and audit trail.
 
-An input is refused or stored. It causes no unexpected error, and the service starts again on what is on its disk.
+Each input is either rejected or stored. It causes no unexpected error, and the service can restart from its disk.
 """
 
 import asyncio
@@ -140,7 +140,7 @@ def check_fetched_keys(data):
 
 
 def check_signed_claims(data):
-    """The provider signs whatever it is, so that the claims get past the signature."""
+    """Check arbitrary claims, which the provider signs so that they pass signature verification."""
     now = START + 1_000 * next(_seconds)  # within every request quota
     try:
         token = signed_token({"iss": _URL, "aud": "keys", "exp": now // 1_000 + 60, **json.loads(data)})
@@ -155,7 +155,7 @@ def check_request(data):
 
 
 def check_store_of_other_host(data):
-    """It has the right key, and the same generation or a higher one."""
+    """Check an arbitrary store that is sealed with the right key, at the same or a higher generation."""
     disk = MemoryDisk(_DICE)
     credentials = SealedCredentials(disk, _DICE)
     credentials.store(stores.BASE)

@@ -13,13 +13,13 @@ with atheris.instrument_imports(include=["keystead"]):
 SLOW = 10
 """Seconds after which an input counts as a hang."""
 MEMORY = 256
-"""MiB that the process may take, which needs 100 before the first input."""
+"""The process needs 100 MiB before the first input."""
 LONGEST = 1_800
-"""Seconds after which the target ends, however many inputs it had, for ``TIMES=1``."""
+"""The time limit per target with ``TIMES=1``, regardless of the number of inputs."""
 
 
 def main(name, inputs, folder):
-    """Begin with the seeds, and keep there what covers more. An input with a fault goes into the folder above."""
+    """Fuzz from the seeds, with the corpus in ``folder``. Failing inputs go to its parent directory."""
     check, seeds, _ = TARGETS[name]
     for number, seed in enumerate(seeds):
         (Path(folder) / str(number)).write_bytes(seed)

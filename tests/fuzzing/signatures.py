@@ -1,4 +1,4 @@
-"""Both kinds of Signature Version 4: who has no secret gets no other request accepted than the signed ones."""
+"""Signature Version 4 and 4A: without the secret, no request other than the signed ones is accepted."""
 
 from contextlib import suppress
 
@@ -53,7 +53,7 @@ KMS_SEEDS = (
 
 
 def check_kms(data):
-    """Nor do the cached forms of former requests change a decision."""
+    """Check that only the signed request is accepted, and that cached request templates do not change the verdict."""
     query, headers = _parsed(data)
     names, values = b";".join([name for name, _ in headers]), tuple([value for _, value in headers])
     request = SignedRequest(query, names, values, sha256(_BODY))
@@ -100,7 +100,7 @@ S3_SEEDS = (
 
 
 def check_s3(data):
-    """Whatever is changed without the secret key, the request still does what was signed."""
+    """Check that an accepted request still does exactly what was signed."""
     with suppress(ServiceError):
         description(_object_request(data).headers)
     verdict = _s3_verdict(data)

@@ -1,4 +1,4 @@
-"""The parsers that take input from outside, with what is checked of any input (``python -m tests.fuzzing``)."""
+"""The parsers of untrusted input, each with its check and seeds (``python -m tests.fuzzing``)."""
 
 from collections.abc import Callable
 from typing import NamedTuple
@@ -16,12 +16,12 @@ from tests.fuzzing import (
 
 
 class Target(NamedTuple):
-    """A parser. A fault is any exception of ``check``, an input that takes too long, and one that takes much memory."""
+    """A fuzz target. An input fails if ``check`` raises, or if it takes too much time or memory."""
 
     check: Callable[[bytes], None]
     seeds: tuple[bytes, ...]
     inputs: int
-    """In a soak, in thousands; ten million for all."""
+    """Thousands of inputs in a soak; about ten million for all targets together."""
 
 
 TARGETS = {

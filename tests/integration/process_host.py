@@ -16,7 +16,7 @@ from tests.simulators.modules import ModuleDomain, ModuleHost, Peer
 
 
 class SocketHandler:
-    """The client end of a connection to a module process; each message has one answer."""
+    """The client end of a connection to a module process; each message gets one response."""
 
     def __init__(self, path: Path) -> None:
         self._socket = socket.socket(socket.AF_UNIX)
@@ -28,7 +28,7 @@ class SocketHandler:
         self._answer()
 
     def received(self, message: Buffer) -> None:
-        """Send a message, and receive the answer."""
+        """Send a message and receive the response."""
         self._socket.sendall(len(message).to_bytes(4, "big") + message)
         self._answer()
 
@@ -93,7 +93,7 @@ class ProcessHost(ModuleHost):
 
 @contextmanager
 def domain_of(kind: type[ProcessHost], folder: Path) -> Iterator[ModuleDomain]:
-    """Yield a domain of one such module, which must stop in order at the end."""
+    """Yield a domain with one module of this type, which must shut down cleanly at the end."""
     domain = ModuleDomain(1, host=type("Host", (kind,), {"folder": folder}))
     domain.clock.time = HostClock().now()
     host = domain.hosts[0]

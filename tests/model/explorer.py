@@ -55,7 +55,7 @@ class Explored(Generic[State]):
 def explore(
     model: Model[State], limit: int, canonical: Callable[[State], State] = lambda state: state
 ) -> Explored[State]:
-    """Return all reachable states; raises Breach for the first violation, and TooMany beyond ``limit``.
+    """Return all reachable states; raises InvariantViolation, or TooManyStates beyond ``limit``.
 
     ``canonical`` maps states that differ only in names to one of them.
     """

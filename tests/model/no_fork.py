@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 QUORUM = 2
-"""Of three operators, one of whom signs whatever there is."""
+"""Two of three operators; one of the three is dishonest and signs anything."""
 
 
 @dataclass(frozen=True)
@@ -19,11 +19,11 @@ class Token:
 
     name: str
     members: str
-    """After it."""
+    """The members after the token is installed."""
     lost: str = ""
-    """Those whom its request declares destroyed."""
+    """The modules that the token's request declares destroyed."""
     signatures: int = QUORUM
-    """Of operators, at first; fewer than a quorum needs honest ones."""
+    """The initial number of operator signatures; below a quorum, honest operators must add theirs."""
     offered: bool = True
     """Whether honest operators would sign it."""
 
@@ -52,21 +52,21 @@ class Guards:
     no_word_of_the_lost: bool = True
     promisers_meet: bool = True
     lost_are_destroyed: bool = True
-    """Not a rule but what the quorum takes upon itself."""
+    """An assumption, not a rule: the quorum declares a module lost only if it was destroyed."""
     late_ones_may_follow: bool = True
-    """Who need not promise a token follows it, whatever else it promised."""
+    """A module whose promise is not required installs a token regardless of its other promises."""
     seen_elsewhere_is_followed: bool = True
-    """Who released a token follows it all the same if another has it."""
+    """A module that released a token still installs it if another module has installed it."""
     any_who_has_it_is_believed: bool = True
-    """Not only those who had to promise it: a newcomer, or who is removed, never releases what it has either."""
+    """Any module's installation counts: new and removed members never release an installed token either."""
     keys_after_installation: bool = True
-    """A token gives no domain key to whom it lets in: a member does, that has it."""
+    """A token gives a new member no domain keys; a member that has installed it hands them over."""
     keys_for_who_has_it: bool = True
-    """And only to a newcomer that has it too."""
+    """Domain keys go only to a new member that has installed the token too."""
     dead_is_refused: bool = True
-    """A second lock: what is dead could not be installed anyway."""
+    """Defense in depth: an abandoned token could not be installed anyway."""
     own_promise: bool = True
-    """Likewise: what all promised was promised by oneself, and given up only when it was dead."""
+    """Defense in depth: a token that all promised has this module's promise too, unless it was abandoned."""
 
 
 @dataclass(frozen=True)
@@ -79,7 +79,7 @@ class Case:
     destroyed: str = ""
     """Any one of these may be destroyed."""
     restored: str = ""
-    """Any one of these may be put back, once, to where it stood at some moment."""
+    """Any one of these modules may be restored, once, to an earlier state."""
     guards: Guards = field(default_factory=Guards)
 
     @property
@@ -103,7 +103,7 @@ class Local(NamedTuple):
 
     promised: int = -1
     released: int = 0
-    """Abandonments under which it released."""
+    """The abandonments under which the module released a token."""
     dead: int = 0
     installed: int = -1
 
@@ -174,7 +174,7 @@ class NoFork:
                 yield f"release {name} {self.case.tokens[asked.token].name} lost={asked.lost or '-'}", after
 
     def breaches(self, state: Domain) -> Iterator[str]:
-        """Return whether existing modules installed two different successors, or one without a quorum."""
+        """Yield a violation if surviving modules installed two different successors, or one without a quorum."""
         seen = 0
         for module, said in enumerate(state.said):
             if module != state.destroyed:

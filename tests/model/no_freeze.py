@@ -7,7 +7,7 @@ from typing import Final
 from tests.model.no_fork import Abandon, Case, Domain, NoFork, Token
 
 ADDED: Final = "z"
-"""Name of the token that is made last of all: nobody has heard of it before."""
+"""The name of the final token, which no module has seen before."""
 
 
 class Frozen(AssertionError):
@@ -37,7 +37,7 @@ class _Ending:
         self._steps: list[str] = []
 
     def run(self) -> tuple[str, ...]:
-        """End it: follow what one has, or what all promised; else give up what was promised and begin anew."""
+        """Install a token that some module has installed or all have promised; otherwise abandon and start over."""
         token = self._installed()
         if token is None:
             token = self._installable()

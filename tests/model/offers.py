@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 DROPPABLE: Final = frozenset({1, 2})
 NOTHING: Final = 0
-"""What a renewal drops."""
+"""The ``drops`` value of a renewal, which drops no domain key."""
 
 
 @dataclass(frozen=True)
@@ -33,10 +33,10 @@ class Bounds:
     modules: int = 2
     versions: int = 2
     keys: int = 3
-    """That each module makes after its first."""
+    """The number of sealing keys that each module generates after its first."""
     tokens: int = 3
     restored: bool = False
-    """Whether a module's disk may be put back, with its root slot, to what it was in the beginning."""
+    """Whether a module's disk, including its root slot, may be restored to its initial state."""
     guards: Guards = field(default_factory=Guards)
 
 
@@ -47,7 +47,7 @@ class Token(NamedTuple):
     drops: int
     has: frozenset[int]
     keys: tuple[int, ...]
-    """Of each module the sealing key that it is sealed to."""
+    """For each module, the sealing key to which the token is sealed."""
 
 
 class Offer(NamedTuple):
@@ -67,7 +67,7 @@ class Module(NamedTuple):
     made: int = 0
     promised: Token | None = None
     left: frozenset[int] = frozenset()
-    """Former sealing keys that are still there."""
+    """Former sealing keys that were not destroyed."""
 
     @property
     def held(self) -> frozenset[int]:
@@ -80,9 +80,9 @@ class Domain(NamedTuple):
 
     modules: tuple[Module, ...]
     tokens: tuple[Token, ...]
-    """All that were ever made; the first is installed everywhere."""
+    """Every token ever made; the first is installed everywhere."""
     line: tuple[Token, ...]
-    """Those that were installed by somebody, in order."""
+    """The tokens that some module installed, in order."""
     told: frozenset[tuple[int, Offer]] = frozenset()
 
 
@@ -112,7 +112,7 @@ class OffersModel:
                 yield f"make dropping={token.drops}", state._replace(tokens=(*state.tokens, token))
 
     def breaches(self, state: Domain) -> Iterator[str]:
-        """Return whether a module can open what it dropped, or cannot open what it is bound to."""
+        """Yield a violation if a module can open a key that it dropped, or cannot open a token that it promised."""
         for place, module in enumerate(state.modules):
             dropped = {token.drops for token in state.line[: module.version + 1]}
             if any(token.has & dropped and token.keys[place] in module.held for token in state.tokens):

@@ -13,7 +13,7 @@ NEW: Final = 1
 BEGUN, WITH_NEW, RETIRED, DROPPED = range(4)
 """Versions of the domain: with the old key, with both, with the old one retired, without it."""
 PLANNED, FENCED, RESEALED = range(3)
-"""What the coordinator did; the rest it reads from the domain."""
+"""The stages that the coordinator stores; it reads the rest of its progress from the domain state."""
 
 
 @dataclass(frozen=True)
@@ -23,7 +23,7 @@ class Guards:
     fence_closes: bool = True
     fence_before_listing: bool = True
     fence_sees_what_stays: bool = True
-    """A key that lives is not written while one of its tokens stays under a fenced domain key."""
+    """A live key cannot be written while one of its tokens stays under a fenced domain key."""
     compare_and_swap: bool = True
     count_before_drop: bool = True
     backup_before_drop: bool = True
@@ -37,7 +37,7 @@ class Bounds:
     writers: int = 2
     """Changes that were sealed and are not written yet."""
     changes: int = 3
-    """Of each key."""
+    """The number of changes per key."""
     backups: int = 1
     guards: Guards = field(default_factory=Guards)
 
@@ -48,9 +48,9 @@ class Record(NamedTuple):
     head: int
     token: int
     marked: bool
-    """To be shredded."""
+    """Whether the key is marked for shredding."""
     meant: bool
-    """What was last acknowledged about that."""
+    """The last acknowledged value of ``marked``."""
     change: int
 
 
@@ -63,16 +63,16 @@ class Write(NamedTuple):
     token: int
     brings_token: bool
     marked: bool
-    """What the head says."""
+    """Whether the metadata marks the key for shredding."""
     asked: bool = True
-    """Whether a customer asked for it; the rotation changes nothing that a customer sees."""
+    """Whether a customer requested the write; the rotation changes nothing that a customer sees."""
 
 
 class Installation(NamedTuple):
     """One state of the model, with a single key."""
 
     versions: tuple[int, ...] = ()
-    """Of the modules, sorted: nothing else tells them apart."""
+    """The modules' versions, sorted, because nothing else distinguishes the modules."""
     accepted: int = BEGUN
     """The newest token that the coordinator took for installation."""
     stage: int = PLANNED
@@ -104,7 +104,7 @@ class RotationModel:
         yield from self._of_the_repository(state)
 
     def breaches(self, state: Installation) -> Iterator[str]:
-        """Return whether a change was lost, or a needed record is under a dropped domain key."""
+        """Yield a violation if a change was lost, or if a needed record is under a dropped domain key."""
         record = state.record
         if record is not None and record.marked != record.meant:
             yield "an acknowledged change is undone"
@@ -113,7 +113,7 @@ class RotationModel:
         if not record.marked and OLD in {record.head, record.token}:
             yield "an acknowledged key is unreadable"
         if record.marked and record.head == OLD:
-            yield "what a marked key is called is unreadable"
+            yield "the metadata of a marked key is unreadable"
 
     def done(self, state: Installation) -> bool:
         """Whether the rotation is complete."""
@@ -228,5 +228,5 @@ def _opens(version: int, under: int) -> bool:
 
 
 def _left(record: Record | None) -> bool:
-    """Whether a record remains under the old domain key that must not."""
+    """Whether a record still has to be moved off the old domain key."""
     return record is not None and (record.head == OLD or (record.token == OLD and not record.marked))

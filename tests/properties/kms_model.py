@@ -14,10 +14,10 @@ SERVICE = ServiceModel(Loader().load_service_model("kms", "service-2"), "kms")
 OPERATIONS: Mapping[str, OperationModel] = {name: SERVICE.operation_model(name) for name in SERVICE.operation_names}
 
 Value = Any
-"""What boto3 takes and gives for a shape: a dictionary, list, text, octets, number, truth value or datetime."""
+"""A value in boto3's types: a dictionary, list, string, bytes, number, boolean or datetime."""
 
 PATTERNS: Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
-    # shape: texts of a length that its model allows which match its pattern, and which do not
+    # For each shape: strings of a valid length that match its pattern, and strings that do not.
     "AccountIdType": (("123456789012", "000000000000"), ("12345678901x", "12345678901\n", "\uff1122222222222")),
     "AliasNameType": (("alias/a", "a:b_c-d/9"), ("alias/é", "alias/a\n", "alias a", "alias.a")),
     "BackingKeyIdResponseType": (("0", "ab12" * 16), ("", "AB12", "ab12\n")),

@@ -80,7 +80,7 @@ class Client:
             return
 
     async def call(self, request: ClientRequest) -> Answer | None:
-        """Return the answer, or None if there was none; the history records every outcome."""
+        """Return the response, or None if the call failed; the history records every outcome."""
         call = call_of(self._name, request.operation, self._clock.monotonic(), request.parameters)
         try:
             return await self._called(call, request)
@@ -110,5 +110,5 @@ class Client:
 
 
 def plain(content: dict[str, Any]) -> dict[str, Any]:
-    """Return an answer with its blobs decoded."""
+    """Return a response with its blobs decoded."""
     return {name: base64.b64decode(value) if name in BLOBS else value for name, value in content.items()}

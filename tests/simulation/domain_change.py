@@ -1,4 +1,4 @@
-"""Operators who rotate a domain key while faults are injected, from the order to the drop of the old key.
+"""Operators who rotate a domain key while faults are injected, from the start command to the drop of the old key.
 
 Two operators request each change at once, through two modules, with different tokens; one of them is installed.
 """
@@ -26,8 +26,8 @@ from tests.simulation.installation import COORDINATOR, GOVERNORS, MODULES, Insta
 from tests.simulators.simulated_host import SeededRandomness
 
 LIFE = 600_000
-PAUSE, PATIENCE = 0.2, 3.0
-"""Seconds between two attempts, at first and at most."""
+INITIAL_BACKOFF_SECONDS = 0.2
+MAX_BACKOFF_SECONDS = 3.0
 
 
 class Operators:
@@ -85,7 +85,7 @@ class Operators:
         return DropDomainKey(domain_key, tuple(offer for _, offer in sorted(offers)), ())
 
     async def _ordered(self, action: RotationAction | None, done: Callable[[RotationStatus], bool]) -> None:
-        """Return once the rotation has reached a state, after an order or without one."""
+        """Wait until the rotation reaches a state, sending the command ``action`` if one is given."""
         network, alice = self._at.network.of(self._at.tools), self._at.founders[0]
         found: list[RotationStatus] = []
 
@@ -98,15 +98,15 @@ class Operators:
         await self._until(lambda: bool(found) and done(found[-1]), attempt)
 
     async def _until(self, done: Callable[[], bool], attempt: Callable[[], Awaitable[None]]) -> None:
-        pause = PAUSE
+        pause = INITIAL_BACKOFF_SECONDS
         while not done():
             try:
                 await attempt()
             except KeysteadError:
                 await asyncio.sleep(pause)
-                pause = min(2 * pause, PATIENCE)
+                pause = min(2 * pause, MAX_BACKOFF_SECONDS)
             else:
-                await asyncio.sleep(PAUSE / 10)
+                await asyncio.sleep(INITIAL_BACKOFF_SECONDS / 10)
 
 
 def approved(at: Installation, change: DomainChange, randomness: SeededRandomness) -> bytes:

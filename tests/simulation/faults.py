@@ -13,7 +13,7 @@ BAD_DELAY = (0.001, 0.3)
 PAIRS = [(service, module) for service in ("authentication", "cryptography", "coordinator") for module in MODULES]
 PAIRS.append(("cryptography", "authentication"))
 DIRECTIONS = list(permutations(HOSTS, 2))
-"""From which host to which."""
+"""Every pair of source and target host."""
 DISKS = (*MODULES, "domain")
 NEVER = 1_000_000_000
 
@@ -81,12 +81,12 @@ class Faults:
         self._at.network.heal(*pair)
 
     async def _part_hosts(self, seconds: float) -> None:
-        """Let nothing pass between the hosts, in one direction or in both. No connection ends."""
+        """Partition the hosts in one or both directions, without closing any connection."""
         with self._parted(self._dice.choice((DIRECTIONS[:1], DIRECTIONS[1:], DIRECTIONS))):
             await asyncio.sleep(seconds)
 
     async def _lose_host(self, seconds: float) -> None:
-        """Have a host vanish with all its processes, without a word to the other one."""
+        """Make a host and all its processes vanish, without notifying the other host."""
         host = self._dice.choice(list(HOSTS))
         self._lost.append(host)
         with self._parted(DIRECTIONS):

@@ -14,7 +14,6 @@ from tests.simulators.network import SimNetwork
 from tests.simulators.simulated_host import SimProcess
 
 PATIENCE = 6.0
-"""Seconds that a client waits for an answer."""
 
 
 class NoAnswer(Exception):
@@ -33,7 +32,7 @@ class FrontDoor:
         self._open = (process, application)
 
     async def send(self, request: AWSRequest) -> tuple[int, dict[str, str], dict[str, Any]]:
-        """Return status, headers and content of the answer; raises NoAnswer."""
+        """Return the status, headers and content of the response; raises NoAnswer."""
         await asyncio.sleep(self._network.latency())
         if self._open is None or not self._open[0].alive:
             raise NoAnswer
@@ -63,6 +62,6 @@ async def _hand_over(application: Application, request: HttpRequest, client: Cli
 
 
 def received_from(request: AWSRequest) -> HttpRequest:
-    """Return the request that the HTTP server makes of what a client sends."""
+    """Return the request that the HTTP server would pass to the application."""
     headers = {"host": "keystead.example", **{name: str(value) for name, value in request.headers.items()}}
     return request_of(headers, request.data or b"")

@@ -1,7 +1,7 @@
 """A whole installation in one process and virtual time, with modules, services and clients.
 
-The components are real, assembled as the recipes in ``keystead.bootstrap`` do; only the ports are simulated. Databases
-and disks outlive the processes that use them.
+The components are real and assembled as in ``keystead.bootstrap``; only the ports are simulated. Databases and disks
+outlive the processes that use them.
 """
 
 import asyncio
@@ -67,7 +67,7 @@ MODULES = ("module-1", "module-2")
 COORDINATOR, AUTHENTICATION, CRYPTOGRAPHY = "coordinator", "authentication", "cryptography"
 OTHER_AUTHENTICATION = "authentication-2"
 OTHER_FRONT_END = "cryptography-2"
-"""An operator that may serve, and that no process plays unless a test wants it."""
+"""An operator that may serve; its process runs only if a test starts it."""
 ROLES = (*MODULES, COORDINATOR, AUTHENTICATION, OTHER_AUTHENTICATION, CRYPTOGRAPHY)
 HOSTS = {
     "host-1": (MODULES[0], COORDINATOR, AUTHENTICATION, CRYPTOGRAPHY),
@@ -165,7 +165,7 @@ class _Lines:
 
 @dataclass(slots=True)
 class Role:
-    """A role and its current process."""
+    """A service and its current process."""
 
     start: Callable[[SimProcess, SimClock, SeededRandomness], Awaitable[None]]
     process: SimProcess
@@ -173,7 +173,7 @@ class Role:
 
 
 class Installation:
-    """Every process of one organisation."""
+    """All processes of one installation."""
 
     def __init__(self, seed: int) -> None:
         loop = asyncio.get_running_loop()
@@ -210,7 +210,7 @@ class Installation:
         self.written: list[KeyChange] = []
         """Everything that was ever written to the key repository."""
         self.images: list[dict[str, bytes]] = []
-        """Modules' disks as they once were."""
+        """Earlier snapshots of the modules' disks."""
         self._seen_at: dict[str, bytes] = {}
         self._published: DomainDirectory | None = None
         self.tools = SimProcess("tools", loop)
@@ -247,12 +247,12 @@ class Installation:
     async def add_role(
         self, name: str, start: Callable[[SimProcess, SimClock, SeededRandomness], Awaitable[None]]
     ) -> None:
-        """Start a process in a new role."""
+        """Add a service and start its process."""
         self.roles[name] = Role(start, SimProcess(name, self.loop))
         await self.start(name)
 
     async def start(self, name: str) -> None:
-        """Start a role in a new process, as the supervisor does."""
+        """Start a service in a new process, as the supervisor does."""
         role = self.roles[name]
         role.starts += 1
         role.process = SimProcess(name, self.loop)
@@ -471,7 +471,7 @@ class Installation:
 
 
 def _by_distance(role: str, others: Sequence[str]) -> tuple[list[str], list[str]]:
-    """Return the roles that are on the same host, and those that are not."""
+    """Return the services on the same host, and those on other hosts."""
     near = [one for one in others if HOST_OF[one] == HOST_OF[role]]
     return near, [one for one in others if one not in near]
 

@@ -38,7 +38,7 @@ class Owner:
         self.at.history.ended[self.doomed] = self.at.loop.time()
 
     async def keep_using(self) -> None:
-        """Use both keys again and again."""
+        """Use both keys repeatedly."""
         while True:
             await self.read_again()
             await asyncio.sleep(PAUSE)
@@ -49,7 +49,7 @@ class Owner:
             await self.client.call(ClientRequest("Decrypt", {"CiphertextBlob": self.blobs[key]}))
 
     def steal_copies(self) -> None:
-        """Record which key an attacker can use who has everything ever recorded and all present disks and memory."""
+        """Record which keys an attacker can use with everything ever recorded and all current disks and memory."""
         attacker = Attacker()
         for image in self.at.images:
             attacker.take_disk(_of_module(image), with_root_slots=False)
@@ -100,7 +100,7 @@ class HistoryRun:
 
     history: History
     trace: list[str]
-    """Every network event and every client's answer."""
+    """Every network event and every response to a client."""
     loop: weakref.ref[SimLoop]
     """The event loop, as long as anything references it."""
 

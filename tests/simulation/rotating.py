@@ -26,7 +26,7 @@ SETTLE = 1000
 
 
 class Slow:
-    """A repository whose answers take time, so that its caller may die meanwhile."""
+    """A repository whose calls take time, so that the caller may die during one."""
 
     def __init__(self, repository: object, latency: Callable[[], float]) -> None:
         """Take the repository and the source of delays."""
@@ -71,7 +71,7 @@ class RotationResources:
     rotations: MemoryRotationRepository
     latency: Callable[[], float]
     seen: Callable[[KeyChange], None]
-    """Is shown what is written to the key repository."""
+    """Called with each write to the key repository."""
     modules: Sequence[str]
 
 

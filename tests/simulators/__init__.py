@@ -1,5 +1,4 @@
-"""A world in one process: virtual time, seeded dice, a network that delays and breaks, processes that stop and die.
+"""Deterministic simulation in one process: virtual time, seeded randomness, and injected network and process faults.
 
-What runs in it is the real code on simulated ports; the same seed gives the same history, line by line. See
-``README.md``.
+The real code runs on simulated ports. The same seed produces the same history, line by line. See ``README.md``.
 """

@@ -1,4 +1,4 @@
-"""A security module whose audit trail an archiver reads, with uses chosen by a test."""
+"""A security module whose audit trail is read by an archiver, with audit records chosen by the test."""
 
 from collections.abc import Callable
 
@@ -29,12 +29,12 @@ class DirectChannel(Channel):
         self._other.received(message)
 
     def close(self) -> None:
-        """Tell the other end."""
+        """Notify the other end."""
         self._other.closed()
 
 
 class ArchivedModule:
-    """The module and its host. It is also the network by which the archiver reaches it."""
+    """A module and its host, which also serves as the network between the archiver and the module."""
 
     def __init__(self, seed: int = 0) -> None:
         self.host: ModuleHost = ModuleDomain(1, seed).hosts[0]
@@ -55,7 +55,7 @@ class ArchivedModule:
     async def connect(self, _address: str, handler: ChannelHandler) -> Channel:
         """Connect to the module."""
         if self.is_down:
-            raise PeerUnavailable("nobody listens there")
+            raise PeerUnavailable("connection refused")
         accepted = self.accept()
         accepted.opened(DirectChannel(handler))
         channel = DirectChannel(accepted)
@@ -63,7 +63,7 @@ class ArchivedModule:
         return channel
 
     async def listen(self, address: str, accept: Callable[[], ChannelHandler]) -> "ArchivedModule":
-        """Nobody listens here."""
+        """Fail, because the archiver never listens."""
         raise AssertionError(address, accept)
 
     def use(self, count: int = 1) -> None:
@@ -73,11 +73,11 @@ class ArchivedModule:
             self.host.module.trail.record(used(self.uses, time=self.host.domain.clock.now()))
 
     def wait(self, milliseconds: int = PART_AGE + 1) -> None:
-        """Let time pass, by default enough for a part to be finished."""
+        """Advance the clock, by default far enough to finish an audit file."""
         self.host.domain.clock.time += milliseconds
 
     def write_parts(self, count: int) -> None:
-        """Write parts with two uses each, all of which are finished when the archiver asks next."""
+        """Write audit files with two records each; all are finished by the archiver's next request."""
         for _ in range(count):
             self.use(2)
             self.wait()

@@ -50,11 +50,11 @@ class Attacker:
     tokens: dict[bytes, TokenBody] = field(default_factory=dict)
     """Every domain token, by its bytes."""
     records: set[tuple[bytes, bytes]] = field(default_factory=set)
-    """Every sealed head, with every key token that ever rested beside it."""
+    """Every sealed metadata record, paired with every key token that was ever stored with it."""
     slots: set[bytes] = field(default_factory=set)
     """Names of root slots."""
     kept: set[bytes] = field(default_factory=set)
-    """Root secrets on their way to a keeper or back, sealed."""
+    """Sealed root secrets in transit to or from escrow."""
     keys: set[bytes] = field(default_factory=set)
     """32 bytes that may be a root secret, a random key, a domain key or a customer's key."""
     sealing: dict[bytes, RecipientKey] = field(default_factory=dict)
@@ -63,11 +63,11 @@ class Attacker:
     domain_keys: dict[DomainKeyId, set[bytes]] = field(default_factory=dict)
     materials: dict[KeyId, set[bytes]] = field(default_factory=dict)
     replication_messages: set[bytes] = field(default_factory=set)
-    """From the domains of other regions, with material of related keys."""
+    """Messages from the domains of other regions, which carry material of multi-Region keys."""
     owners: set[bytes] = field(default_factory=set)
     """Private keys of owners who suspended keys, as PKCS #8."""
     locked: set[tuple[KeyId, bytes, bytes]] = field(default_factory=set)
-    """Material of suspended keys, under their owners' locks: of which key, bound to what, nonce and sealed bytes."""
+    """Material of suspended keys under their owners' locks: key ID, binding, and nonce with ciphertext."""
     _tried: set[tuple[bytes, ...]] = field(default_factory=set)
 
     def take_disk(self, image: Mapping[str, bytes], *, with_root_slots: bool) -> None:
@@ -82,7 +82,7 @@ class Attacker:
                 raise AssertionError(f"{name} is a file that the attacker does not know")
 
     def take_traffic(self, messages: Iterable[bytes]) -> None:
-        """Add recorded messages between modules and the keepers of their root secrets."""
+        """Add recorded messages of the root secret escrow protocol."""
         for message in messages:
             for codec in (root_keeping.REQUESTS, root_keeping.ANSWERS):
                 with suppress(FormatError):
@@ -112,7 +112,7 @@ class Attacker:
         for found in reachable_bytes(process):
             if len(found) == KEY:
                 self.keys.add(found)
-            elif found and len(found) % _KEPT == 0:  # what a module keeps for another
+            elif found and len(found) % _KEPT == 0:  # root secrets that a module holds in escrow
                 self._take_secrets(found)
             elif len(found) == hpke.SECRET_SIZE:
                 self._sealing_key(found)

@@ -28,13 +28,13 @@ def used(
     code: str = "",
     time: int | None = None,
 ) -> UseBlock:
-    """Return the block of a frame with one use of keys; ``number`` is its request id."""
+    """Return an audit block with one record; ``number`` is its request ID."""
     use = Use(number.to_bytes(16, "big"), 0, tuple(range(len(keys))), contexts, code)
     return UseBlock(NOW + number * 1000 if time is None else time, (recorded_claims(standing),), keys, (use,))
 
 
 def user(name: str) -> StandingClaims:
-    """Return a user as proofs describe it."""
+    """Return the claims of an IAM user."""
     attached = AttachedClaims("AIDAEXAMPLE", "", (), "", ())
     return StandingClaims(
         f"arn:aws:iam::{ACCOUNT}:user/{name}", ACCOUNT, REGION, "Decrypt", ROOT.audience, {}, attached
@@ -42,7 +42,7 @@ def user(name: str) -> StandingClaims:
 
 
 def session(role: str, name: str) -> StandingClaims:
-    """Return a role session as proofs describe it, opened with a second factor."""
+    """Return the claims of a role session that was authenticated with MFA."""
     attached = AttachedClaims("AROAEXAMPLE", f"arn:aws:iam::{ACCOUNT}:role/{role}", (), "", ())
     context = {
         "aws:userid": f"AROAEXAMPLE:{name}",
@@ -54,7 +54,7 @@ def session(role: str, name: str) -> StandingClaims:
 
 
 def written(directory: Path, *blocks: UseBlock, by: str = "module-1") -> None:
-    """Append one part to a trail, as a module does between its start and stop."""
+    """Append one audit file to an audit trail, as a module does between its start and stop."""
     log = HostLog(directory)
     trail = AuditTrail(log, module(by).signing)
     for block in blocks:

@@ -32,7 +32,7 @@ T = TypeVar("T")
 
 
 class KillableRepositories(TokenRepository, DomainKeyFence):
-    """The repositories as one coordinator's process sees them: each write takes time, and may be its last."""
+    """The repositories as one coordinator sees them: each write takes time and may kill the process."""
 
     def __init__(self, world: "CoordinationWorld", process: SimProcess) -> None:
         self._world = world
@@ -101,7 +101,7 @@ class KillableRepositories(TokenRepository, DomainKeyFence):
 
 
 class CoordinationWorld:
-    """A founded domain at version 0 with its modules in processes of their own, and no coordinator yet."""
+    """A domain at version 0, with each module in its own simulated process and no coordinator yet."""
 
     def __init__(self, seed: int, modules: int = 2, recovery: frozenset[str] = frozenset()) -> None:
         loop = asyncio.get_running_loop()
@@ -114,22 +114,22 @@ class CoordinationWorld:
         self.domain.found()
         self.hosts = self.domain.hosts
         self.tokens = MemoryTokenRepository()
-        """Of the coordinators that are started from now on."""
+        """The token repository for coordinators that start from now on."""
         self.keys = MemoryKeyRepository()
         self.documents = Documents(MemoryDisk(SeededRandomness(seed, "documents")))
-        """What coordinators publish."""
+        """The documents that coordinators publish."""
         self.admitted: dict[DomainKeyId, list[int]] = {}
-        """For each key that was admitted, the versions at which the modules stood then."""
+        """For each admitted domain key, the modules' versions at the time of admission."""
         self.events: list[tuple[str, dict[str, object]]] = []
         self.steps: list[str] = []
         self.fatal: tuple[int, str] | None = None
-        """Number of the step at which the coordinator that takes it dies, and whether before or after."""
+        """The number of the step at which the coordinator is killed, and "before" or "after"."""
         self.operator = SimProcess("operator", loop)
         self.modules: dict[str, SimProcess] = {}
         self.coordinator: Coordinator
-        """The one that was started last."""
+        """The most recently started coordinator."""
         self.handler: RequestHandler
-        """Of that coordinator."""
+        """The request handler of that coordinator."""
         self._starts = 0
 
     def forget(self) -> None:
@@ -181,7 +181,7 @@ class CoordinationWorld:
         return {version: token for version, token in found.items() if token is not None}
 
     def report(self, event: str, **fields: object) -> None:
-        """Take an event for the log."""
+        """Record a log event."""
         self.events.append((event, fields))
 
     def request(self, change: DomainChange | None = None, by: str = "officer") -> Install:
@@ -203,7 +203,7 @@ class CoordinationWorld:
 
     async def until(self, condition: Callable[[], bool]) -> None:
         """Return once the condition holds, in virtual time."""
-        while not condition():  # noqa: ASYNC110 - what is waited for is not made to be waited for
+        while not condition():  # noqa: ASYNC110 - the condition has no event to wait on
             await asyncio.sleep(0.01)
 
     async def quiet(self) -> bool:

@@ -63,7 +63,7 @@ class CopiedDomain:
         return base64.b64decode(answer["CiphertextBlob"])
 
     def execute(self, operation: str, key: KeyId, **members: object) -> dict[str, str]:
-        """Ask for an operation on a key, and copy everything afterwards."""
+        """Perform an operation on a key, then copy everything."""
         outcome = self.outcome(operation, key, **members)
         assert outcome.code == "", (outcome.code, outcome.message)
         self.copy()

@@ -1,4 +1,4 @@
-"""Hosts with a server of the database, as far as the domain and their introductions tell of them."""
+"""Hosts of the built-in PostgreSQL cluster, as the domain state and their introductions describe them."""
 
 from typing import Any
 
@@ -28,7 +28,7 @@ class SimulatedHost:
         self.introduction = Introduction(DOMAIN, signer, name, f"{name}.example", server, client)
 
     def signed(self, key: OperatorKey | None = None, **changed: Any) -> bytes:
-        """Return its introduction, or another one."""
+        """Return the host's signed introduction, optionally with changed fields or another key."""
         return INTRODUCTIONS.encode(replace(self.introduction, **changed), (key or self.coordinator).sign_ed25519)
 
 

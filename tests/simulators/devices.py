@@ -1,4 +1,4 @@
-"""The device service and its module in one process, connected by direct calls, and a service with prepared answers."""
+"""A device service and its module in one process, and a device service with scripted responses."""
 
 import socket
 from collections.abc import Iterator, Sequence
@@ -23,7 +23,7 @@ from tests.simulators.soft_hsm import PASSWORD
 
 
 class DirectDevice(Channel):
-    """The module's connection to a device service, which answers before ``call`` returns."""
+    """The module's connection to a device service, which responds before ``call`` returns."""
 
     def __init__(self, token: Token, domain: FollowedDomain | None = None) -> None:
         self.token = token
@@ -35,7 +35,7 @@ class DirectDevice(Channel):
         self._answers: list[bytes] = []
 
     def call(self, request: device.Request) -> device.Answer:
-        """Return the answer of the service; connect first if necessary."""
+        """Return the service's response, connecting first if necessary."""
         if self._connection is None:
             self._connection = DeviceConnection(self.token, self.domain, self.failures.append)
             self._connection.opened(self)
@@ -45,7 +45,7 @@ class DirectDevice(Channel):
         return device.ANSWERS.decode(self._answers.pop())
 
     def send(self, message: Buffer) -> None:
-        """Take an answer."""
+        """Receive a response."""
         self._answers.append(bytes(message))
 
     def close(self) -> None:
@@ -109,7 +109,7 @@ class DeviceDomain(ModuleDomain):
 
 @contextmanager
 def answering(path: Path, *connections: list[bytes | None]) -> Iterator[None]:
-    """Answer each request on each connection with these bytes; None ends the connection instead."""
+    """Respond to each request on each connection with these bytes; None closes the connection instead."""
 
     def serve(listener: socket.socket) -> None:
         for answers in connections:
@@ -130,5 +130,5 @@ def answering(path: Path, *connections: list[bytes | None]) -> Iterator[None]:
 
 
 def message(content: bytes) -> bytes:
-    """Return a message as it travels."""
+    """Return a message in its wire format."""
     return len(content).to_bytes(4, "big") + content

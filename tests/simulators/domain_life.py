@@ -1,6 +1,6 @@
-"""A domain of real modules under a hostile coordinator, which replays everything that was ever sent to anyone.
+"""A domain of real modules under a hostile coordinator, which replays every message that was ever sent.
 
-It has the actions of ``tests/model/no_fork.py``, and offers, retirement and drops of domain keys besides.
+It has the actions of ``tests/model/no_fork.py``, plus offers and the retirement and dropping of domain keys.
 """
 
 from collections import defaultdict
@@ -44,10 +44,10 @@ class TokenHistory:
     predecessor_hash: bytes
     promises: dict[ModuleId, bytes] = field(default_factory=dict)
     releases: dict[bytes, dict[ModuleId, bytes]] = field(default_factory=lambda: defaultdict(dict))
-    """By the request to abandon it."""
+    """Releases by the request that abandons the token."""
     statements: dict[ModuleId, bytes] = field(default_factory=dict)
     imported_random_key: dict[ModuleId, set[bytes]] = field(default_factory=lambda: defaultdict(set))
-    """What opens it, by the module that it was sealed to."""
+    """The token's sealed random keys, by recipient module."""
 
     @property
     def newcomers(self) -> frozenset[ModuleId]:
@@ -56,7 +56,7 @@ class TokenHistory:
 
 
 class DomainLife:
-    """The founding modules with a domain key, and the modules that join later."""
+    """Drives the founding modules, which have a domain key, and the modules that join later."""
 
     def __init__(self, founders: int = 3, seed: int = 0, kind: type[ModuleDomain] = ModuleDomain) -> None:
         self.domain = kind(founders, seed)
@@ -64,14 +64,14 @@ class DomainLife:
         self.destroyed: ModuleHost | None = None
         self.tokens: list[TokenHistory] = []
         self.requests: list[tuple[TokenHistory, bytes]] = []
-        """To abandon a token."""
+        """The requests to abandon a token."""
         self.had: dict[int, dict[bytes, set[str]]] = defaultdict(lambda: defaultdict(set))
-        """By version and token, which modules ever had it."""
+        """The modules that ever installed a token, by version and token hash."""
         self.reached: dict[str, int] = {}
         self.took_place: set[str] = set()
         self._final: set[bytes] = set()
         self.is_ending = False
-        """Whether no module will be destroyed any more, and all that is left to do is right."""
+        """Whether the final phase has begun, in which no module is destroyed and the coordinator is honest."""
         self.check()
 
     @property
@@ -95,7 +95,7 @@ class DomainLife:
         return answer.offer if isinstance(answer, messages.Offered) else None
 
     def call(self, host: ModuleHost, request: Request) -> Answer | None:
-        """Return the answer, or None if the power was cut meanwhile and the module started again."""
+        """Return the response, or None if the power was cut and the module restarted."""
         try:
             return host.call(request)
         except PowerCut:
@@ -104,7 +104,7 @@ class DomainLife:
             return None
 
     def propose(self, host: ModuleHost, change: DomainChange, *, asked: bool = True) -> TokenHistory | None:
-        """Have a module make a token; unless ``asked``, of a request that no quorum signed, which is a forgery."""
+        """Have a module create a token; without ``asked``, the request is a forgery that no quorum signed."""
         current = host.module.membership.current
         self.domain.founded = current.state, current.hash
         approved = self.domain.approved(change)
@@ -112,7 +112,7 @@ class DomainLife:
         if not isinstance(answer, messages.Proposed):
             return None
         if not asked:
-            raise InvariantViolated("a module made a token that no quorum asked for")
+            raise InvariantViolated("a module created a token that no quorum approved")
         successor = succession.accept(current.state, current.hash, answer.token, None)
         known = TokenHistory(answer.token, successor, current.state, current.hash)
         self.tokens.append(known)
@@ -166,7 +166,7 @@ class DomainLife:
         response = bytes(token)
         for request in (messages.PromiseSuccessor(response), messages.Ingest(response, tuple(known.promises.values()))):
             if isinstance(self.call(host, request), messages.Promised | messages.Ingested):
-                raise InvariantViolated(f"{host.name} took a token that nobody made")
+                raise InvariantViolated(f"{host.name} accepted an altered token")
 
     def export_random_key(self, host: ModuleHost, known: TokenHistory) -> bool:
         """Ask a module for a token's keys, for each module that has installed it; return whether it sent any."""
@@ -185,15 +185,15 @@ class DomainLife:
         return not before and bool(host.module.membership.current.keys)
 
     def _may_be_brought(self, host: ModuleHost, known: TokenHistory) -> bool:
-        """Whether a module may get a token: those that can abandon it always, others once nobody will."""
+        """Whether a module may receive a token: always if it can abandon it, otherwise once no module will."""
         ids = possible_installers(known.predecessor, known.successor)
         if host.module.identity.id in ids or known.successor.state.active <= known.statements.keys():
             return True
-        # A quorum that takes the only module with a token for lost can still abandon it.
+        # A quorum can still abandon a token if it declares the only module that installed it lost.
         return self.is_ending and any(one.module.identity.id in ids and self._passed(one, known) for one in self.living)
 
     def _passed(self, host: ModuleHost, known: TokenHistory) -> bool:
-        """Whether a module has installed a token, even if nobody heard of that."""
+        """Whether a module has installed a token, even if it never reported that."""
         predecessors = {one.successor.hash: one.predecessor_hash for one in self.tokens}
         at = self._stands(host)
         while at != known.successor.hash and at in predecessors:
@@ -258,7 +258,7 @@ class DomainLife:
 
     def opens(self, host: ModuleHost, known: TokenHistory) -> bool:
         """Whether a module can open the domain keys of a token with anything that it holds."""
-        state_store = host.module.membership._state_store  # noqa: SLF001 - whoever took the whole module would look here as well
+        state_store = host.module.membership._state_store  # noqa: SLF001 - an attacker who stole the module would look here too
         given = known.imported_random_key[state_store.identity.id] | {b""}
         for key, imported_random_key in product((state_store.identity.sealing, state_store.offered), given):
             try:
@@ -279,18 +279,18 @@ class DomainLife:
         leader = max(filter(self._serves, self.living), key=lambda one: one.module.membership.current.state.version)
         last = self.propose(leader, self._last_change(leader))
         if last is None:
-            raise InvariantViolated("no member makes a token any more")
+            raise InvariantViolated("no member can create a token any more")
         self._free(last)
         for host in self.living:
             if host.module.identity.id in required_promisers(last.predecessor, last.successor):
                 abandonment_proof = next(iter(self._shown(host)), None)
                 if not self.promise(host, last, abandonment_proof):
-                    raise InvariantViolated(f"{host.name} promises nothing any more")
+                    raise InvariantViolated(f"{host.name} cannot make a promise any more")
         self._until_quiet(self._follow)
         self.check()
         behind = [host.name for host in self._concerned(last) if self._stands(host) != last.successor.hash]
         if behind:
-            raise InvariantViolated(f"{behind} do not follow")
+            raise InvariantViolated(f"{behind} did not install the last token")
         return last.successor.state.version
 
     def _shown(self, host: ModuleHost) -> list[AbandonmentProof]:
@@ -308,7 +308,7 @@ class DomainLife:
             for host in self._concerned(known):
                 # A module at another version has nothing to release, and nobody waits for it.
                 if not self.release(host, known, request) and self._stands(host) == known.predecessor_hash:
-                    raise InvariantViolated(f"{host.name} releases nothing any more")
+                    raise InvariantViolated(f"{host.name} cannot release its promise")
 
     def _concerned(self, known: TokenHistory) -> list[ModuleHost]:
         ids = possible_installers(known.predecessor, known.successor)
@@ -336,7 +336,7 @@ class DomainLife:
         )
 
     def _is_unheard(self, host: ModuleHost, known: TokenHistory) -> bool:
-        """Whether a module installed a token but lost power before it answered."""
+        """Whether a module installed a token but lost power before it responded."""
         return known.successor.hash == self._stands(host) and host.module.identity.id not in known.statements
 
     def _serves(self, host: ModuleHost) -> bool:

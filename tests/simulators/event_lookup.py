@@ -1,4 +1,4 @@
-"""Modules whose events accounts look up, with the event reader of their host and a front end, in one thread."""
+"""Two modules, their host's event reader and a front end in one thread, to test LookupEvents."""
 
 import asyncio
 from collections.abc import Callable, Iterator
@@ -36,7 +36,7 @@ _FOREVER = Retention(36_500, 1.0)
 
 
 class Lookup:
-    """A host with two modules, which customers use and ask about."""
+    """A host with two modules, on which customers use keys and look up the resulting events."""
 
     def __init__(self, folder: Path, seed: int = 0) -> None:
         self.folder = folder
@@ -44,10 +44,10 @@ class Lookup:
         self.hosts = {host.name: host for host in self.domain.hosts}
         self.front_ends = self.sessions()
         self.down: set[str] = set()
-        """Addresses at which nobody answers."""
+        """Addresses that refuse connections."""
         self.retention = _FOREVER
         self.tamper: Callable[[TrailEvents], TrailEvents] = lambda answer: answer
-        """What a captured reader does to its answers."""
+        """Alters the responses, as a compromised event reader would."""
         self.reports: list[tuple[str, dict[str, Any]]] = []
         self.refused: list[str] = []
         self.start_reader()
@@ -79,7 +79,7 @@ class Lookup:
     async def connect(self, address: str, handler: ChannelHandler) -> Channel:
         """Connect to a module's trail or to the event reader."""
         if address in self.down or address not in {READER, *self.hosts}:
-            raise PeerUnavailable("nobody listens there")
+            raise PeerUnavailable("connection refused")
         accepted: ChannelHandler
         if address == READER:
             accepted = RequestConnection(
@@ -95,7 +95,7 @@ class Lookup:
         return channel
 
     async def listen(self, address: str, accept: Callable[[], ChannelHandler]) -> Any:
-        """Nobody listens here."""
+        """Fail, because nothing listens through this network."""
         raise AssertionError(address, accept)
 
     def key(self, account: AccountId = ACCOUNT, **members: Any) -> KeyId:
@@ -112,7 +112,7 @@ class Lookup:
         module: int = 0,
         after: int = 1000,
     ) -> dict[str, Any]:
-        """Send a request to a module, some milliseconds after the one before; return the answer, or the error."""
+        """Advance the clock by ``after`` milliseconds, send a request, and return the response or the error."""
         self.domain.clock.time += after
         front_end = self.front_ends[module]
         records = [front_end.records[key] for key in keys]
@@ -121,7 +121,7 @@ class Lookup:
         return {"error": outcome.code} if outcome.code else json.decode(bytes(outcome.body) or b"{}")
 
     def permit(self, account: AccountId = ACCOUNT, **members: Any) -> tuple[Admitted, Executed]:
-        """Have a module judge a customer's LookupEvents."""
+        """Have a module authorize a customer's LookupEvents request."""
         body, front_end = json.encode(members), self.front_ends[0]
         operation: Operation = OPERATIONS[LOOKUP_EVENTS]
         outcome = front_end.single(LOOKUP_EVENTS, body, account=account, principal=root_arn(account))
@@ -129,7 +129,7 @@ class Lookup:
         return Admitted(operation, body, decode(LOOKUP_EVENTS, body), authenticated), Executed(outcome)
 
     async def events(self, account: AccountId = ACCOUNT, **members: Any) -> dict[str, Any]:
-        """Return the answer to LookupEvents as the customer gets it."""
+        """Return the LookupEvents response that the customer receives."""
         admitted, executed = self.permit(account, **members)
         for address in self.reader.new_modules():
             await self.reader.follow(address)
@@ -139,29 +139,29 @@ class Lookup:
         return answer
 
     def look(self, account: AccountId = ACCOUNT, **members: Any) -> dict[str, Any]:
-        """Do the same, outside of an event loop."""
+        """Call LookupEvents from outside an event loop."""
         return asyncio.run(self.events(account, **members))
 
     def names(self, account: AccountId = ACCOUNT, **members: Any) -> list[str]:
-        """Return the names of the events, newest first, without those of looking for them."""
+        """Return the event names, newest first, except those of LookupEvents itself."""
         found = [event["EventName"] for event in self.look(account, **members)["Events"]]
         return [name for name in found if name != LOOKUP_EVENTS]
 
     @contextmanager
     def without(self, *addresses: str) -> Iterator[None]:
-        """Let nobody answer at these addresses within the block."""
+        """Refuse connections to these addresses within the block."""
         self.down |= {*addresses}
         yield
         self.down -= {*addresses}
 
 
 class _Tampering(DirectChannel):
-    """The end of a captured reader, which changes its answers."""
+    """The channel of a compromised event reader, which alters its responses."""
 
     def __init__(self, other: ChannelHandler, lookup: Lookup) -> None:
         super().__init__(other)
         self._lookup = lookup
 
     def send(self, message: Any) -> None:
-        """Deliver a changed answer."""
+        """Deliver an altered response."""
         super().send(ANSWERS.encode(tuple(map(self._lookup.tamper, ANSWERS.decode(message)))))

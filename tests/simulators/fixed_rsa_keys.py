@@ -11,7 +11,7 @@ from keystead.primitives.private_keys import check, public_of
 from keystead.primitives.secret import Buffer
 
 SUSPENSION = Suspension(since=1_790_000_000_000, holder=bytes(32), lock=bytes(384), domain_key=bytes(16))
-"""What a head says of a key that somebody suspended."""
+"""The suspension field in the metadata of a suspended key."""
 
 _KEYS = Path(__file__).parent / "rsa_keys"
 _checked = cache(check)

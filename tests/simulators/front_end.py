@@ -14,7 +14,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Response:
-    """What the client received."""
+    """An HTTP response as the client receives it."""
 
     status: int
     headers: Mapping[str, str]
@@ -24,7 +24,7 @@ class Response:
 def request_of(
     headers: Mapping[str, str], body: bytes, *, method: str = "POST", path: str = "/", secure: bool = False
 ) -> HttpRequest:
-    """Return the request that the HTTP server makes of what a client sends."""
+    """Return the request that the HTTP server would pass to the application."""
     return HttpRequest(
         method=method.encode(),
         path=path.encode(),
@@ -39,7 +39,7 @@ def request_of(
 
 
 def apart(headers: Iterable[tuple[bytes, bytes]]) -> tuple[bytes, tuple[bytes, ...]]:
-    """Return names and values of headers in the form of the authentication protocol."""
+    """Return header names and values in the format of the authentication protocol."""
     lines = tuple(headers)
     return b";".join([name for name, _ in lines]), tuple([value for _, value in lines])
 
@@ -50,19 +50,19 @@ def together(request: SignedRequest) -> dict[bytes, bytes]:
 
 
 class OneAnswer(Client):
-    """Waits for a single answer."""
+    """Waits for a single response."""
 
     def __init__(self) -> None:
         self.answered: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
 
     def answer(self, answer: HttpResponse) -> None:
-        """Take the answer."""
+        """Receive the response."""
         if not self.answered.done():
             self.answered.set_result(response_of(answer))
 
 
 def response_of(answer: HttpResponse) -> Response:
-    """Parse an encoded answer."""
+    """Parse an encoded response."""
     assert answer.head.endswith(b"\r\n")
     first, *lines = answer.head.decode().removesuffix("\r\n").split("\r\n")
     headers = dict(line.split(": ", 1) for line in lines) | ({"Connection": "close"} if answer.closes else {})
@@ -70,7 +70,7 @@ def response_of(answer: HttpResponse) -> Response:
 
 
 async def response_to(application: HttpApplication, request: HttpRequest) -> Response:
-    """Return the application's answer."""
+    """Return the application's response."""
     client = OneAnswer()
     application(request, client)
     return await client.answered

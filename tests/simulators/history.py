@@ -1,8 +1,8 @@
 """A record of every client call and of every fact observed at modules.
 
-The simulation and the tests with real processes write the same record, and ``tests.simulators.invariants`` judges it.
+The simulation and the tests with real processes write the same record, and ``tests.simulators.invariants`` checks it.
 Times are seconds on one monotonic clock. A call whose outcome is unknown may have taken effect or not, now or later; it
-never counts as refused.
+never counts as rejected.
 """
 
 from collections.abc import Iterable, Mapping
@@ -36,40 +36,40 @@ class Call:
     operation: str
     invoked: float
     key_id: str = ""
-    """The key that was asked for; empty where the ciphertext alone names it, or for CreateKey."""
+    """The requested key; empty for CreateKey and when only the ciphertext names the key."""
     ciphertext: bytes = b""
-    """What was to be decrypted."""
+    """The ciphertext to decrypt."""
     plaintext: bytes = b""
-    """What was to be encrypted."""
+    """The plaintext to encrypt."""
     context: Mapping[str, str] = field(default_factory=dict)
     """The encryption context that the ciphertext was, or is to be, made with."""
     new_context: Mapping[str, str] = field(default_factory=dict)
     """ReEncrypt: the context of the new ciphertext."""
     denies: bool = False
-    """PutKeyPolicy: whether nobody may use the key by this policy."""
+    """PutKeyPolicy: whether the policy denies all use of the key."""
     fate: Ending = Ending.UNKNOWN
     returned: float = inf
-    """When the client was told; never, if it was not."""
+    """When the client received the response; infinite if it never did."""
     code: str = ""
-    """Name of the error, if it was refused."""
+    """The error code, if the call was rejected."""
     answer: "Answer | None" = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Answer:
-    """The content of a successful answer."""
+    """The content of a successful response."""
 
     key_id: str = ""
     ciphertext: bytes = b""
     plaintext: bytes = b""
     version: int = 0
-    """The key version that made the ciphertext; 0 where that was not looked at."""
+    """The key version that made the ciphertext; 0 if it was not inspected."""
     request_id: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InstalledState:
-    """A module was seen with this domain state installed."""
+    """An observation that a module had this domain state installed."""
 
     module: str
     at: float
@@ -79,11 +79,11 @@ class InstalledState:
     predecessor: bytes
     """Hash that the token names as its predecessor; empty for version 0."""
     signers: frozenset[str]
-    """Operators whose signatures over the change were found good by whoever recorded this."""
+    """Operators whose signatures over the change were verified by the observer."""
     governors: frozenset[str]
-    """Operators whose signatures this state asks for in the next change."""
+    """Operators who may sign the next change."""
     needed: int
-    """How many of them."""
+    """The number of signatures that the next change requires."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +91,7 @@ class Sealing:
     """A ciphertext with its key and nonce."""
 
     key: bytes
-    """Names the key."""
+    """An identifier of the key."""
     nonce: bytes
     sealed: bytes
 
@@ -106,7 +106,7 @@ class Exposure:
 
 @dataclass(frozen=True, slots=True)
 class Opening:
-    """An attacker decrypted a key's ciphertext, with everything that remained and everything that was ever recorded."""
+    """A successful decryption by an attacker with all remaining and all previously recorded data."""
 
     key_id: str
     at: float
@@ -123,7 +123,7 @@ class AuditRecord:
 
 @dataclass(slots=True)
 class History:
-    """The record; its lists only grow. What was not observed stays empty or None, and is reported as not recorded."""
+    """All observations of a run; its lists only grow. Anything unobserved stays empty or None ("not recorded")."""
 
     calls: list[Call] = field(default_factory=list)
     ended: dict[str, float] = field(default_factory=dict)
@@ -136,7 +136,7 @@ class History:
     openings: list[Opening] = field(default_factory=list)
     audit: list[AuditRecord] | None = None
     closing: float | None = None
-    """From here on, faults were over and everything that was acknowledged was read again."""
+    """When the faults ended and the final check of all acknowledged data began."""
 
     def done(self, call: Call, returned: float, answer: Answer) -> None:
         """Record a successful call."""
@@ -155,7 +155,7 @@ class History:
         self.exposures.extend(exposures)
 
     def record_audit_block(self, block: bytes, at: float) -> None:
-        """Record the uses in a block of an audit trail."""
+        """Add the audit records in a block of an audit trail."""
         kind, *fields = msgspec.msgpack.decode(block[LENGTH : -TAG - DIGEST])
         self.audit = self.audit or []
         if kind == _USED:

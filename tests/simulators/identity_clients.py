@@ -1,4 +1,4 @@
-"""Clients of AWS STS and AWS IAM, as botocore makes them, whose requests reach an authentication service in memory."""
+"""STS and IAM clients made by botocore, whose requests go to an authentication service in memory."""
 
 import asyncio
 import json
@@ -30,14 +30,14 @@ from tests.simulators.simulated_host import MemoryDisk, MemoryLog, SeededRandomn
 ACCOUNT = AccountId("111122223333")
 REGION = Region("eu-central-1")
 _SESSION = botocore.session.get_session()
-"""Reads each service model once."""
+"""Shared, so that each service model is loaded only once."""
 
 
 class IdentityClients:
     """An authentication service with a root user, and clients of it."""
 
     def __init__(self, **options: Any) -> None:
-        """Start with an empty disk; ``options`` are further ones of ``IdentityRequests``."""
+        """Start with an empty disk; ``options`` are passed to ``IdentityRequestHandler``."""
         dice = SeededRandomness(5, "identity clients")
         self.disk = MemoryDisk(dice)
         self.credentials = SealedCredentials(self.disk, dice)
@@ -60,9 +60,9 @@ class IdentityClients:
         )
 
     def client(self, service: str, key: tuple[str, ...] = (), *, check: bool = True) -> Any:
-        """Return a client with an access key, by default the root user's. A session's has the token as third part.
+        """Return a client for an access key, by default the root user's.
 
-        ``check`` says whether it checks parameters itself, as botocore does.
+        Session credentials have the token as their third item. ``check`` enables botocore's own parameter validation.
         """
         key_id, secret, token = (*(key or self.root), None)[:3]
         client = _SESSION.create_client(
@@ -78,7 +78,7 @@ class IdentityClients:
         return client
 
     def user(self, name: str, *policies: object, path: str = "/") -> Any:
-        """Make a user with these inline policies, and return a client of AWS IAM with an access key of his."""
+        """Create a user with these inline policies and return an IAM client with that user's access key."""
         root = self.client("iam")
         root.create_user(UserName=name, Path=path)
         for number, policy in enumerate(policies):
@@ -87,7 +87,7 @@ class IdentityClients:
         return self.client("iam", (key["AccessKeyId"], key["SecretAccessKey"]))
 
     def session(self, arn: str, **fields: Any) -> tuple[str, str, str]:
-        """Return the credentials of a new session, which lasts an hour from now on."""
+        """Return the credentials of a new session that expires in an hour."""
         now = int(datetime.now(UTC).timestamp()) * 1000
         identity = find_identity(self.credentials.register, arn)
         made = StsSession(
@@ -101,7 +101,7 @@ class IdentityClients:
         return made.key.id, made.key.secret.decode(), self.credentials.token(made)
 
     def _answer(self, request: AWSPreparedRequest, **_: object) -> AWSResponse:
-        """Answer in place of the network."""
+        """Respond to a request instead of sending it over the network."""
         headers = {name.lower(): _bytes(value) for name, value in request.headers.items()} | {
             "host": b"identity.invalid"
         }
@@ -121,13 +121,13 @@ class IdentityClients:
 
 
 class _Body:
-    """The body of an answer, as botocore reads it."""
+    """A response body with the interface that botocore reads."""
 
     def __init__(self, content: bytes) -> None:
         self._content = content
 
     def stream(self) -> Iterator[bytes]:
-        """Return it in one piece."""
+        """Yield the body in one chunk."""
         yield self._content
 
 

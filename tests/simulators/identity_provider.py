@@ -1,6 +1,6 @@
-"""An OpenID Connect provider on this computer, at which one person is always signed in.
+"""An OpenID Connect provider on loopback, at which one user is always signed in.
 
-It checks what the standards have providers check, so that a client that leaves something out fails.
+It performs the checks that the standards require, so a client that omits a parameter fails.
 """
 
 import json
@@ -20,39 +20,39 @@ DEVICE_GRANT = "urn:ietf:params:oauth:grant-type:device_code"
 
 
 class IdentityProvider:
-    """The provider, on an unused port. A test changes its attributes, and reads what it was asked."""
+    """The provider, on an unused port. Tests can change its attributes and inspect its requests."""
 
     def __init__(self, certificate: tuple[Path, Path] | None = None) -> None:
-        """Speak HTTPS with this certificate and key for localhost, or plain HTTP."""
+        """Serve HTTPS with this certificate and key for localhost, or plain HTTP without them."""
         self._codes: dict[str, dict[str, str]] = {}
         self.asked: list[str] = []
         """Paths and grants of all requests, in order."""
         self.claims: dict[str, Any] = {"sub": "1234|ada", "email": "ada@example.com"}
         self.lifetime = 3_600
-        """Seconds of ID tokens."""
+        """Lifetime of ID tokens in seconds."""
         self.key = 1
         """Number of the key that signs them."""
         self.changes: dict[str, Any] = {}
-        """Members of all answers that are different from what they should be."""
+        """Fields that override the correct ones in every response."""
         self.waits = ["authorization_pending", "slow_down"]
-        """What a device is told before the person has signed in."""
+        """The errors that the device flow returns before the user has signed in."""
         provider = self
 
         class Handler(BaseHTTPRequestHandler):
-            """Answers one request."""
+            """Handles one request."""
 
             def do_GET(self) -> None:
-                """Answer without a form."""
+                """Handle a request with parameters in the query string."""
                 parts = urlsplit(self.path)
                 provider.serve(self, parts.path, parts.query)
 
             def do_POST(self) -> None:
-                """Answer a form."""
+                """Handle a request with parameters in the body."""
                 body = self.rfile.read(int(self.headers["content-length"])).decode()
                 provider.serve(self, self.path, body)
 
             def log_message(self, *_: object) -> None:
-                """Say nothing."""
+                """Suppress the access log."""
 
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self._server.server_port}"
@@ -65,12 +65,12 @@ class IdentityProvider:
         self._thread.start()
 
     def close(self) -> None:
-        """Stop answering."""
+        """Stop the server."""
         self._server.shutdown()
         self._server.server_close()
 
     def serve(self, handler: BaseHTTPRequestHandler, path: str, query: str) -> None:
-        """Answer a request."""
+        """Handle a request."""
         form = {name: values[0] for name, values in parse_qs(query).items()}
         self.asked.append(form.get("grant_type", path))
         if path == "/authorize":
@@ -90,7 +90,7 @@ class IdentityProvider:
         handler.wfile.write(body)
 
     def answer(self, path: str, form: dict[str, str]) -> tuple[int, Any]:
-        """Return the status and content of an answer."""
+        """Return the status and content of a response."""
         match path:
             case "/.well-known/openid-configuration":
                 return 200, {

@@ -1,4 +1,4 @@
-"""Audit trails of authentication services, and changes of a register that are in them."""
+"""Audit trails of authentication services, and audited changes to an identity store."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -26,7 +26,7 @@ ACT = act_of_host(bytes(16), "ada", "principal-put", SERVICE.operator.id)
 
 
 def memory_trail(log: MemoryLog | None = None) -> IdentityTrail:
-    """Return a trail in memory."""
+    """Return an audit trail in memory."""
     disk = MemoryDisk(SeededRandomness(1, "trail"))
     return IdentityTrail(lambda: disk, log or MemoryLog(), KEY, SettableClock(), lambda: HISTORY_LEVEL)
 
@@ -40,7 +40,7 @@ def first_start(data: Path, account: AccountId) -> tuple[str, str]:
 
 @contextmanager
 def change(folder: Path, repository: str) -> Iterator[SealedCredentials]:
-    """Return the block of a command on the host with this folder."""
+    """Open the identity store in this directory for a change, as a command on the host does."""
     with (
         opened_trail(folder, KEY, folder) as trail,
         changing(HostDisk(folder), SystemRandomness(), repository, Witness(trail, ACT)) as credentials,
@@ -49,7 +49,7 @@ def change(folder: Path, repository: str) -> Iterator[SealedCredentials]:
 
 
 def written(log: AppendOnlyLog) -> tuple[TrailReader, list[AuditEntry]]:
-    """Return what a trail has, and its reader at the end; raises what the reader raises."""
+    """Return the reader, positioned at the end, and all entries of an audit trail; the reader's errors propagate."""
     reader, entries = TrailReader(), []
     for part in range(1, log.newest() + 1):
         entries += reader.read(log.read(part))
@@ -57,5 +57,5 @@ def written(log: AppendOnlyLog) -> tuple[TrailReader, list[AuditEntry]]:
 
 
 def written_in(folder: Path) -> tuple[TrailReader, list[AuditEntry]]:
-    """Return the trail of a host, as ``written`` does."""
+    """Read the audit trail in a host's directory, like ``read_audit_trail``."""
     return written(HostLog(folder / trail_folder(SERVICE.operator.id)))

@@ -17,7 +17,7 @@ def wrap(public_key: bytes, algorithm: str, material: bytes, bits: int = 256) ->
     """Return the wrapped material; ``bits`` is the size of the AES key that wraps it, if the algorithm uses one."""
     key = load_der_public_key(public_key)
     assert isinstance(key, RSAPublicKey)
-    chosen = SHA1() if algorithm.endswith("SHA_1") else SHA256()  # noqa: S303 - what the algorithm is
+    chosen = SHA1() if algorithm.endswith("SHA_1") else SHA256()  # noqa: S303 - the algorithm requires SHA-1
     padding = OAEP(MGF1(chosen), chosen, None)
     if algorithm.startswith("RSAES"):
         return key.encrypt(material, padding)
@@ -26,5 +26,5 @@ def wrap(public_key: bytes, algorithm: str, material: bytes, bits: int = 256) ->
 
 
 def pkcs8(key: Any) -> bytes:
-    """Return a private key in the form in which it is wrapped."""
+    """Return a private key in the format in which it is wrapped."""
     return bytes(key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption()))

@@ -3,8 +3,8 @@
 An invariant for which nothing was recorded is reported as not recorded, never as holding. ``Report.require`` names
 those that must have been checked.
 
-I1 no lost key; I2 no resurrection; I3 right key; I4 no clear key outside; I5 quorum; I6 one history; I7 no unlogged
-use; I8 nonce uniqueness; I9 authorisation monotone
+I1 no lost key; I2 no resurrection; I3 right key; I4 no plaintext key outside a module; I5 quorum; I6 no fork;
+I7 no unaudited use; I8 nonce uniqueness; I9 no use of a closed key
 """
 
 from collections.abc import Callable, Iterator
@@ -35,7 +35,7 @@ class Report:
         """Raise AssertionError unless nothing was violated and these invariants were checked."""
         missing = sorted(set(shown) & set(self.not_recorded))
         assert not self.violations, str(self)
-        assert not missing, f"{self} (asked for: {', '.join(shown)})"
+        assert not missing, f"{self} (required: {', '.join(shown)})"
 
     def __str__(self) -> str:
         """Return one violation per line, then the invariants that were not recorded."""
@@ -57,13 +57,13 @@ CHECKS: dict[str, tuple[Callable[[History], bool], Check]] = {
     "I8": (lambda history: bool(history.sealings), secrecy.repeated),
     "I9": (lambda history: any(map(closes, history.calls)), calls.served_after_closing),
 }
-"""For each invariant: whether a history can show it, and its breaches in the history."""
+"""For each invariant: whether a history has the data to check it, and the function that finds violations."""
 
 
 def judge(history: History, *, staleness: float = 0.0) -> Report:
     """Return every violation in a history.
 
-    For ``staleness`` seconds after a key was closed or opened, another front end may still answer from its cache.
+    For ``staleness`` seconds after a key was closed or opened, another front end may still respond from its cache.
     """
     timeline = Timeline(history, staleness)
     violations = [

@@ -1,6 +1,6 @@
 """The real key store service in memory, with readable keys, for a ``SimulatedService``.
 
-``carried`` lists every request that was performed; ``tamper`` changes answers as a hostile front end might.
+``carried`` lists every request that was performed; ``tamper`` alters responses as a hostile front end might.
 """
 
 import asyncio
@@ -68,10 +68,10 @@ class SimulatedBacking(KeyStoreBacking):
         self.keys: dict[str, bytes] = {}
         self.failure: Failure | None = None
         self.gate: asyncio.Event | None = None
-        """What must happen before it is reached, if anything."""
+        """If set, connecting waits for this event."""
         self.reached: set[str] = set()
         self.drawn: int | None = None
-        """How many random bytes it draws, if not as many as it should."""
+        """If set, the number of random bytes to return instead of the requested number."""
         self._randomness = randomness
 
     async def reach(self, store: KeyStore, request: KeyStoreRequest) -> None:
@@ -133,9 +133,9 @@ class SimulatedKeyStores:
     carried: list[KeyStoreRequest] = field(default_factory=list)
     tamper: Callable[[bytes], bytes] = lambda answer: answer
     rate: float = SHARED[KEY_STORE]
-    """Requests that each key store takes in a second, from the next start on."""
+    """Requests per second that each key store accepts; takes effect at the next start."""
     unfinished: list[tuple[str, str]] = field(default_factory=list)
-    """Keys of whose end something is still to be done, and why."""
+    """Deleted keys whose cleanup is incomplete, with the reason."""
 
     def __post_init__(self) -> None:
         randomness = SeededRandomness(3, SERVICE)
@@ -176,7 +176,7 @@ class SimulatedKeyStores:
         return self.service.clock / 1000
 
     def carry(self, request: bytes) -> bytes:
-        """Return the answer to a key-store request."""
+        """Return the response to a key store request."""
         self.carried.append(verified_request(request, active_members(self.domain()), self.now()))
         return self.tamper(self.loop.run_until_complete(self.handler.answer(request)))
 

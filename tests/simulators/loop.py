@@ -179,13 +179,13 @@ def _end(loop: SimLoop) -> None:
     with suppress(Deadlock):
         loop.run_until_complete(cancel_the_living())
     for task in asyncio.all_tasks(loop):
-        task._log_destroy_pending = False  # type: ignore[attr-defined]  # noqa: SLF001 -- it is no mistake here
+        task._log_destroy_pending = False  # type: ignore[attr-defined]  # noqa: SLF001 -- pending tasks are expected here
         with suppress(Exception):
             task.get_coro().close()
 
 
 def _may_run(handle: asyncio.Handle) -> bool:
-    process = handle._context.get(fate)  # type: ignore[attr-defined]  # noqa: SLF001 -- the only place that says whose it is
+    process = handle._context.get(fate)  # type: ignore[attr-defined]  # noqa: SLF001 -- only the context identifies its process
     if process is None:
         return True
     if process.alive and process.paused:

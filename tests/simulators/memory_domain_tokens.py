@@ -8,7 +8,7 @@ from keystead.identifiers import ModuleId
 
 
 class MemoryTokenRepository(TokenRepository):
-    """Keeps accepted tokens in dictionaries, by hash."""
+    """Stores accepted tokens in dictionaries, by hash."""
 
     def __init__(self) -> None:
         """Start empty."""

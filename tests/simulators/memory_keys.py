@@ -37,7 +37,7 @@ _LIVE: Final = "live"
 _LEFT_BEHIND: Final = "left behind"
 _ELSEWHERE: Final = "elsewhere"
 _HEAD: Final = -1
-"""The place of the head among those of the versions."""
+"""The pseudo-version under which the metadata record's domain key is stored."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,9 +47,9 @@ class _State:
     keys: dict[KeyId, tuple[Owner, KeyRecord]] = field(default_factory=dict)
     aliases: dict[tuple[Owner, AliasName], KeyId] = field(default_factory=dict)
     homes: dict[KeyId, dict[int, DomainKeyId]] = field(default_factory=dict)
-    """Under which domain key each version's token rests, and at ``_HEAD`` the head."""
+    """The domain key that wraps each version's token and, at ``_HEAD``, the metadata record."""
     living: dict[Owner, int] = field(default_factory=dict)
-    """How many keys each account has in each region that are not gone."""
+    """The number of keys that are not deleted, by account and region."""
     replication_pending: frozenset[KeyId] = frozenset()
 
 
@@ -147,7 +147,7 @@ class MemoryKeyRepository(KeyReader, HeadReader, KeyWriter, DomainKeyFence, Rema
         self._rotations.admitted.setdefault(domain_key, now)
 
     async def fence(self, domain_key: DomainKeyId) -> None:
-        """Refuse records under a domain key for good."""
+        """Permanently reject new records under a domain key."""
         if domain_key in self._writable:
             self._writable[domain_key] = False
 

@@ -34,12 +34,12 @@ class End(Channel):
 
 
 class MemorySlotHost(ModuleHost):
-    """A host whose module has its root secret kept by the others, and keeps theirs."""
+    """A host whose module escrows its root secret with the other modules, and holds theirs."""
 
     domain: "MemorySlotDomain"
 
     def start(self) -> None:
-        """Start the module. It lost what it kept for others, and they deposit it again."""
+        """Start the module. It has lost the secrets that it held in escrow, so the others deposit them again."""
         if hasattr(self, "slot") or self.name not in self.domain.keepers:
             self.domain.keepers[self.name] = RootSecretEscrow(self.randomness)
             for other in self.domain.hosts:
@@ -59,7 +59,7 @@ class MemorySlotHost(ModuleHost):
         return self.slot
 
     def deposit(self, keeper: str) -> None:
-        """Connect to another module that keeps the root secret."""
+        """Connect to another module that holds the root secret in escrow."""
         ours = EscrowClient(self.slot, keeper, self.randomness, EventLog(self.event_log, self.domain.clock))
         theirs = EscrowConnection(self.domain.keepers[keeper])
         self.deposits[keeper] = ours
@@ -67,7 +67,7 @@ class MemorySlotHost(ModuleHost):
         theirs.opened(End(ours, self.domain.recorded))
 
     def go_on(self) -> None:
-        """Have new secrets kept by the others."""
+        """Deposit new secrets with the other modules."""
         for deposit in tuple(self.deposits.values()):
             deposit.synchronize()
 
@@ -78,7 +78,7 @@ class MemorySlotDomain(ModuleDomain):
     def __init__(self, modules: int = 2, seed: int = 0) -> None:
         """Have every process listen before any module starts."""
         self.recorded: list[bytes] = []
-        """All that modules ever said to keepers, and keepers to them."""
+        """Every escrow message, in both directions."""
         self.keepers = {
             name: RootSecretEscrow(SeededRandomness(seed, f"{name} keeper"))
             for name in (f"module-{number + 1}" for number in range(modules))

@@ -12,7 +12,7 @@ from keystead.identifiers import DomainKeyId, ModuleId
 
 
 class MemoryRotationRepository(RotationRepository):
-    """Owned by one event loop."""
+    """Stores domain key rotations in memory. Owned by one event loop."""
 
     def __init__(self) -> None:
         """Start empty; tests set ``backups`` and ``admitted``."""

@@ -109,7 +109,7 @@ class ModuleHost:
         self.event_log = LogLines()
         self.halted = 0
         self.level = NEWEST
-        """The format level that a coordinator tells the module when it starts."""
+        """The format level that a coordinator sends to the module when it starts."""
         self.start()
 
     def start(self) -> None:
@@ -155,10 +155,10 @@ class Handler(Protocol):
     """The module's end of a connection."""
 
     def opened(self, channel: Channel) -> None:
-        """Take the channel for answers."""
+        """Receive the channel for responses."""
 
     def received(self, message: Buffer) -> None:
-        """Handle a message; the answer is sent before this returns."""
+        """Handle a message; the response is sent before this returns."""
 
     def closed(self) -> None:
         """Handle the end of the connection."""
@@ -177,7 +177,7 @@ class Peer:
         handler.opened(self)
 
     def send(self, message: Buffer) -> None:
-        """Take a message from the module."""
+        """Receive a message from the module."""
         self.raw.append(bytes(message))
         try:
             self.heard.append(self.connection.receive(bytes(message)))
@@ -191,21 +191,21 @@ class Peer:
             self.handler.closed()
 
     def call(self, request: Request) -> Answer:
-        """Return the answer to a call."""
+        """Return the response to a call."""
         self.handler.received(self.connection.call(request))
         answered = self.heard[-1]
         assert isinstance(answered, Answered)
         return answered.answer
 
     def attach(self, session: Session, client_nonce: bytes) -> Answer:
-        """Return the answer to Attach."""
+        """Return the response to Attach."""
         self.handler.received(self.connection.attach(session, client_nonce))
         answered = self.heard[-1]
         assert isinstance(answered, Answered)
         return answered.answer
 
     def exchange(self, frame: bytes) -> bytes | Refused:
-        """Return the content of the answer to a frame, or the refusal."""
+        """Return the content of the response to a frame, or the error response."""
         self.handler.received(frame)
         match self.heard[-1]:
             case Responded(content):
@@ -240,9 +240,9 @@ class ModuleDomain:
         }
         self.founded: tuple[DomainState, bytes] | None = None
         self.tokens: list[bytes] = []
-        """Those that were installed, in order."""
+        """The installed tokens, in order."""
         self.promised: list[tuple[bytes, ...]] = []
-        """The promises by which each of them was."""
+        """The promises with which each token was installed."""
         self.region = region
         self.others: dict[Region, ModuleDomain] = {}
         """The domains of other regions that every module's configuration pins."""
@@ -455,7 +455,7 @@ class FrontEnd:
         return outcomes
 
     def show(self, *heads: bytes) -> None:
-        """Tell the module which metadata records were written."""
+        """Notify the module of the metadata records that were written."""
         content = encode_work(Work((), tuple([KeyRecord(head, {}, {}) for head in heads]), ()))
         assert isinstance(self.peer.exchange(self.peer.connection.seal(content)), bytes)
 
@@ -470,7 +470,7 @@ class FrontEnd:
         return outcome
 
     def answer(self, action: str, members: dict[str, Any], *records: KeyRecord, **changed: Any) -> dict[str, Any]:
-        """Return the answer to a request that must succeed."""
+        """Return the response to a request that must succeed."""
         outcome = self.single(action, json.dumps(members).encode(), *records, **changed)
         assert outcome.code == "", (outcome.code, outcome.message)
         answer: dict[str, Any] = json.loads(bytes(outcome.body))

@@ -19,14 +19,14 @@ def first_byte(message: bytes) -> str:
 
 
 class SimNetwork:
-    """Connects the processes of one simulation. Its seed decides everything."""
+    """Connects the processes of one simulation. Its seed determines all delays and faults."""
 
     def __init__(self, loop: SimLoop, seed: int, describe: Describe = first_byte) -> None:
         """Take the loop, the seed, and a function that describes messages in the trace."""
         self.loop = loop
         self.dice = random.Random(f"network/{seed}")
         self.delay = (0.00005, 0.002)
-        """Shortest and longest seconds that a message takes."""
+        """Minimum and maximum latency of a message, in seconds."""
         self.cut_chance = 0.0
         """How likely a message is to break its connection instead of arriving."""
         self.trace: list[str] = []
@@ -63,11 +63,11 @@ class SimNetwork:
                 pair.cut()
 
     def part(self, source: str, target: str) -> None:
-        """Let nothing pass from one host to another until ``join``. No connection breaks, and nobody is notified."""
+        """Block traffic from one host to another until ``join``. No connection breaks and no process is notified."""
         self._partitions.add((source, target))
 
     def join(self, source: str, target: str) -> None:
-        """Let everything pass from one host to another, beginning with what was sent meanwhile."""
+        """End a partition from one host to another, and deliver the messages that it held back."""
         self._partitions.discard((source, target))
         held, self._held = self._held, []
         for end in held:
@@ -76,7 +76,7 @@ class SimNetwork:
         changed.set()
 
     def is_parted(self, source: str, target: str) -> bool:
-        """Whether nothing passes from the host of one process or address to that of another."""
+        """Whether traffic is blocked from the host of one process or address to the host of another."""
         return (self.hosts.get(source, ""), self.hosts.get(target, "")) in self._partitions
 
     def hold(self, end: "_End") -> None:
@@ -112,7 +112,7 @@ class SimNode:
         listener = network.listeners.get(address)
         if listener is None or frozenset((self._process.name, listener.process.name)) in network.severed:
             network.note(self._process.name, address, "refused", 0)
-            raise PeerUnavailable(f"nobody listens at {address}")
+            raise PeerUnavailable(f"connection to {address} refused")
         pair = _Pair(network, _End(network, self._process), _End(network, listener.process))
         network.pairs.append(pair)
         network.note(self._process.name, listener.process.name, "connect", 0)

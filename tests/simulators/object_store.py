@@ -1,8 +1,8 @@
-"""An object store in memory with the habits of SeaweedFS, for the storage service in virtual time.
+"""An in-memory object store that behaves like SeaweedFS, for the storage service in virtual time.
 
-It replaces an object at once, and verifies the conditions of that in the same moment. But changes of an object's tags
-or metadata read the whole entry and write it back later, so they undo what was written in between. A request that was
-sent is carried out even if its sender is killed.
+Replacing an object is atomic, including the check of its preconditions. But a change of tags or metadata reads the
+whole entry and writes it back later, so it can undo a concurrent write. A request that was sent completes even if its
+sender is killed.
 """
 
 import asyncio
@@ -57,7 +57,7 @@ class StoredContent:
 
 
 class StoreResponse:
-    """An answer of the object store."""
+    """A response of the object store."""
 
     def __init__(self, status: int, headers: Mapping[str, str] | None = None, content: bytes = b"") -> None:
         self.status = status
@@ -75,7 +75,7 @@ class StoreResponse:
 
 
 class SimObjectStore(ObjectStore):
-    """What all storage services of a simulation speak to. Buckets exist once somebody uses them."""
+    """The object store shared by all storage services of a simulation. Buckets exist on first use."""
 
     def __init__(self, dice: Random) -> None:
         self.entries: dict[str, Entry] = {}
@@ -86,7 +86,7 @@ class SimObjectStore(ObjectStore):
     async def _send(  # type: ignore[override]
         self, _pool: None, method: str, name: str, query: str, headers: Mapping[str, str] | None, body: Any
     ) -> StoreResponse:
-        """Answer a request after a while; it goes on without its sender."""
+        """Respond after a delay; the request completes even if its sender is cancelled."""
         content = body if isinstance(body, bytes) else b"".join([piece async for piece in body])
         answer = self._answer(method, name, query, dict(headers or {}), content)
         return await asyncio.shield(asyncio.get_running_loop().create_task(answer, context=self._context))

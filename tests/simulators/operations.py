@@ -64,7 +64,7 @@ REGION = Region("eu-central-1")
 START = 1_790_000_000_123
 ANY_TEXT = "any text"
 Missing: TypeAlias = Callable[[int, Reference], ServiceError]
-"""From the place of a key in a request, and what names it there, to what is told if there is none such."""
+"""Makes the error for a missing key from its index in the request and its reference."""
 
 
 @contextmanager
@@ -84,7 +84,7 @@ class SimulatedAuthorizer:
     asked: list[ResourceAccess] = field(default_factory=list)
     refused_policies: set[str] = field(default_factory=set)
     patience: int = 1_000_000
-    """Steps that are left to who asks."""
+    """The policy evaluation steps that the caller has left."""
 
     @property
     def permissions(self) -> list[tuple[str, str]]:
@@ -97,7 +97,7 @@ class SimulatedAuthorizer:
         return {**of_key(access.key), **access.conditions()}
 
     def authorize(self, context: OperationContext, access: ResourceAccess) -> None:
-        """Record the access; refuse it if its action is in ``denied``."""
+        """Record the access; deny it if its action is in ``denied``."""
         self.asked.append(access)
         if access.action in self.denied:
             raise ServiceError("AccessDeniedException", f"{context.claims.principal} may not {access.action}")
@@ -123,13 +123,13 @@ class SimulatedAuthorizer:
     def admit_retirement(
         self, context: OperationContext, access: ResourceAccess, grant: Grant, issuer: AccountId
     ) -> None:
-        """Record the access; refuse it if its action is in ``denied``."""
+        """Record the access; deny it if its action is in ``denied``."""
         self.authorize(context, access)
 
     def admit_policy(
         self, context: OperationContext, access: ResourceAccess, policy: str, *, bypass_lockout_check: bool
     ) -> AdmittedPolicy:
-        """Refuse the policies in ``refused_policies``; return others unchanged."""
+        """Reject the policies in ``refused_policies``; return others unchanged."""
         if policy in self.refused_policies and not bypass_lockout_check:
             raise ServiceError("MalformedPolicyDocumentException", "refused")
         return AdmittedPolicy(policy)
@@ -160,12 +160,12 @@ def one_key_domain(domain_key: DomainKeyId) -> DomainState:
 
 @dataclass
 class SimulatedService:
-    """Answers one request after another."""
+    """Handles KMS requests one at a time, in memory."""
 
     vault: SimulatedVault = field(default_factory=SimulatedVault)
     authorizer: SimulatedAuthorizer = field(default_factory=SimulatedAuthorizer)
     policies: Authorizer | None = None
-    """What decides instead of ``authorizer``, if anything."""
+    """If set, the authorizer to use instead of ``authorizer``."""
     records: dict[KeyId, KeyRecord] = field(default_factory=dict)
     aliases: dict[tuple[AccountId, Region, AliasName], KeyId] = field(default_factory=dict)
     domain: DomainState = field(default_factory=lambda: one_key_domain(SimulatedVault().domain_key_id))
@@ -174,26 +174,26 @@ class SimulatedService:
     attestation: Attestation = field(default_factory=NoTrustedRoots)
     key_stores: KeyStores = field(default_factory=NoKeyStores)
     missing: set[str] = field(default_factory=set)
-    """Who does not exist; everybody else whom a policy or grant names does."""
+    """Principals that do not exist; every other principal in a policy or grant does."""
     unique_ids: dict[str, str] = field(default_factory=dict)
-    """Of those who have one beside their ARN."""
-    carry: Callable[[bytes], bytes] = field(default=lambda order: order)
-    """Takes an order to a key store and returns its answer."""
+    """Unique IDs by ARN, for the principals that have one."""
+    carry: Callable[[bytes], bytes] = field(default=lambda request: request)
+    """Sends a request to a key store and returns its response."""
     proofs: int = 0
     default_key: str = ""
-    """Of everybody."""
+    """The default key of every caller."""
     tamper: Callable[[tuple[KeyRecord, ...]], tuple[KeyRecord, ...]] = lambda records: records
-    """What a hostile front end or repository does to the records on their way to the module."""
+    """Alters records on their way to the module, as a hostile front end or repository would."""
     result: OperationResult | None = None
-    """What came of the last request that succeeded."""
+    """The result of the last successful request."""
 
     def call(self, name: str, account: AccountId = ACCOUNT, /, **members: Any) -> Any:
-        """Answer a request; each gets a proof of its own."""
+        """Handle a request, with a new proof."""
         self.proofs += 1
         return self.answer(name, MODEL[name].input(**members), self.claims(name, account))
 
     def answer(self, name: str, request: Shape, claims: Claims) -> Any:
-        """Answer a request with these claims: look up records, open them, perform the operation, apply the change."""
+        """Handle a request with these claims: look up and open records, perform the operation, apply the change."""
         operation = find_operation(name)
         claims = replace(claims, existing=self._existing(operation.named_principals(request)))
         request = operation.with_default_key(request, claims)

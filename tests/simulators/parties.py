@@ -92,7 +92,7 @@ class Parties:
         self.hash: bytes = self.state.domain
         self.keys: dict[DomainKeyId, Secret] = {}
         self.promises: tuple[bytes, ...] = ()
-        """Those by which the newest version was installed."""
+        """The promises with which the newest version was installed."""
 
     def copy(self) -> Self:
         """Return an independent copy of the domain, because founding one is slow."""
@@ -131,7 +131,7 @@ class Parties:
         return promise.CODEC.encode(word)
 
     def follow(self, token: bytes, now: int = NOW) -> None:
-        """Move on to the state that a token makes."""
+        """Advance to the state in a token."""
         successor = self.judged(token, now)
         self.promises = tuple([self.promised(name, successor.hash) for name in self.modules])
         opener = module(self.modules[0])

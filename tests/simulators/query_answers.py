@@ -1,6 +1,6 @@
-"""Compares answers of AWS STS and AWS IAM with botocore's service models, from which the SDKs of all languages come.
+"""Validates STS and IAM responses against botocore's service models, from which all AWS SDKs are generated.
 
-botocore itself passes over what it does not know. Others fail.
+botocore ignores elements that it does not know, but other SDKs fail on them.
 """
 
 import re
@@ -19,10 +19,10 @@ COMMON: Final = frozenset(
         *("Throttling", "ValidationError"),
     }
 )
-"""Errors that each operation of these services may have, and none declares."""
+"""Errors that any operation of these services can return without declaring them."""
 _UNDECLARED: Final = {
-    "AssumeRole": {"InvalidParameterValue"},  # as AWS STS answers for tags
-    "CreateRole": {"NoSuchEntity"},  # as AWS IAM answers for a permissions boundary
+    "AssumeRole": {"InvalidParameterValue"},  # as AWS STS returns for tags
+    "CreateRole": {"NoSuchEntity"},  # as AWS IAM returns for a permissions boundary
     "PutRolePermissionsBoundary": {"LimitExceeded"},  # AWS IAM has no limit for all policies together
     "PutUserPermissionsBoundary": {"LimitExceeded"},
 }
@@ -41,7 +41,7 @@ def _model(service: str) -> ServiceModel:
 
 
 def check_answer(service: str, operation: str, status: int, body: bytes) -> None:
-    """Raise AssertionError unless the model has all of the answer, and the answer all that it must have."""
+    """Raise AssertionError if the response has an element that the model lacks, or lacks a required one."""
     model = _model(service)
     document = ET.fromstring(body)  # noqa: S314 - of our own service
     namespace = f"{{{model.metadata['xmlNamespace']}}}"

@@ -70,7 +70,7 @@ class DigestKey:
     def verify(self, signature: bytes, message: bytes) -> None:
         """Raise ValueError unless the signature is the digest of this key and message."""
         if signature != self.sign(message):
-            raise ValueError("another key or another message")
+            raise ValueError("the signature does not match the key and message")
 
 
 def _remembering(kind: Any) -> Any:

@@ -15,7 +15,7 @@ FAULTS = frozenset(
         "ThrottlingException",
     }
 )
-"""Errors that do not say whether anything was done."""
+"""Errors that leave open whether the request took effect."""
 
 
 def call_of(client: str, operation: str, invoked: float, parameters: Mapping[str, Any]) -> Call:
@@ -51,7 +51,7 @@ def answer_of(call: Call, response: Mapping[str, Any], request_id: str) -> Answe
 
 
 def record_done(history: History, call: Call, returned: float, answer: Answer) -> None:
-    """Record an answer, and the key version and nonce of its ciphertext."""
+    """Record a response, and the key version and nonce of its ciphertext."""
     history.done(call, returned, answer)
     if answer.ciphertext:
         blob = CiphertextBlob.decode(answer.ciphertext)
@@ -60,7 +60,7 @@ def record_done(history: History, call: Call, returned: float, answer: Answer) -
 
 
 def record_error(history: History, call: Call, returned: float, code: str) -> None:
-    """Record an error as a refusal, unless it leaves open whether the call took effect."""
+    """Record an error as a rejection, unless it leaves open whether the call took effect."""
     if code in FAULTS:
         history.unknown(call, code)
     else:

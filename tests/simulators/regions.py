@@ -1,6 +1,6 @@
 """Several regions in memory behind one real front end, each with a domain of real modules and a repository.
 
-Nothing runs in the background: ``call`` answers one request, and ``settle`` replicates until related keys agree. A test
+Nothing runs in the background: ``call`` handles one request, and ``settle`` replicates until related keys agree. A test
 may alter messages (``tamper``), disconnect a region (``down``) or make writers fail (``writes``).
 """
 
@@ -77,7 +77,7 @@ class RegionInMemory:
         self.repository = StoppingRepository(writes)
         self.down = False
         self.control_is_down = False
-        """Whether this region's modules serve customers, and exchange no replication messages."""
+        """Whether this region's modules serve customers but exchange no replication messages."""
         self.tamper: Callable[[Item], Item] = lambda item: item
         self.written: list[bytes] = []
         """The replication messages of this region's modules, as on the network."""
@@ -94,7 +94,7 @@ class RegionInMemory:
         self.front_end = FrontEnd(self.domain)
 
     def announce(self, heads: Sequence[bytes]) -> None:
-        """Tell the modules which metadata records were written."""
+        """Notify the modules of the metadata records that were written."""
         self.front_end.show(*heads)
 
     def _execute(self, item: Item) -> Outcome:
@@ -143,7 +143,7 @@ class RegionInMemory:
 
 @dataclass
 class Answer:
-    """A client's answer."""
+    """A response as the client receives it."""
 
     status: int
     content: dict[str, Any]
@@ -162,19 +162,19 @@ class Regions:
     complaints: list[str] = field(default_factory=list)
     seed: int = 0
     principal: str = root_arn(ACCOUNT)
-    """Who asks."""
+    """The caller."""
     account_policies: tuple[str, ...] = ()
-    """Policies of his account."""
+    """The caller's identity-based policies."""
     missing: tuple[str, ...] = ()
-    """Who does not exist; everybody else whom a policy or grant names does."""
+    """Principals that do not exist; every other principal in a policy or grant does."""
     unique_ids: dict[str, str] = field(default_factory=dict)
-    """Of those who have one beside their ARN."""
+    """Unique IDs by ARN, for the principals that have one."""
 
     signer: Signer | None = None
-    """Whose signature modules can verify, if he has an access key for that."""
+    """The caller's asymmetric access key, if any, whose signatures modules can verify."""
 
     is_carrying: bool = False
-    """Whether a test has the carrier run, so that whoever makes a replica waits for it."""
+    """Whether the test runs the replicator, so that a request that creates a replica waits for it."""
 
     def __post_init__(self) -> None:
         self.writes = WriteBudget()
@@ -224,7 +224,7 @@ class Regions:
         return self._vouched(request)
 
     async def vouches(self) -> bool:
-        """Always."""
+        """Return True: authentication is always available."""
         return True
 
     def _vouched(self, request: AuthenticationRequest) -> AuthenticatedRequest:
@@ -248,11 +248,11 @@ class Regions:
         return AuthenticatedRequest(front_end.prover.prove(claims, signature), b"voucher", ACCOUNT, Region(region))
 
     def call(self, region: Region, operation: str, /, **members: Any) -> Answer:
-        """Answer a request that was signed for a region."""
+        """Handle a request that was signed for a region."""
         return asyncio.run(self.called(region, operation, **members))
 
     def done(self, region: Region, operation: str, /, **members: Any) -> dict[str, Any]:
-        """Return the answer to a request that must succeed."""
+        """Return the response to a request that must succeed."""
         answer = self.call(region, operation, **members)
         assert answer.status == 200, (answer, self.complaints)
         return answer.content
@@ -264,7 +264,7 @@ class Regions:
             one.front_end = FrontEnd(one.domain)
 
     def done_as(self, principal: str, region: Region, operation: str, /, **members: Any) -> dict[str, Any]:
-        """Return the answer to another principal's request, which must succeed."""
+        """Return the response to another principal's request, which must succeed."""
         before, self.principal = self.principal, principal
         try:
             return self.done(region, operation, **members)
@@ -316,7 +316,7 @@ class Regions:
         return content
 
     async def called(self, region: Region, operation: str, /, **members: Any) -> Answer:
-        """Answer a request from within an event loop."""
+        """Handle a request from within an event loop."""
         body = json.dumps(members).encode()
         headers = {
             "x-amz-target": find_operation(operation).target,

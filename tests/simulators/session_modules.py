@@ -1,6 +1,6 @@
 """Modules with real sessions but without customers' keys, to test and measure channels and module pools.
 
-Sessions, tokens, signatures and frames are real; a function answers the items.
+Sessions, tokens, signatures and frames are real; a function supplies the outcome of each item.
 """
 
 from collections.abc import Callable
@@ -43,7 +43,7 @@ Execute = Callable[[PackedItem], Outcome]
 
 
 def echo(item: PackedItem) -> Outcome:
-    """Answer with the body."""
+    """Return the request body as the response."""
     return Outcome(sha256(item.body), "", None, item.body)
 
 
@@ -167,7 +167,7 @@ class ModuleHandler(ChannelHandler):
         channel.send(encode_reply(GREETING_CALL, self.connection.greeting))
 
     def received(self, message: Buffer) -> None:
-        """Answer a call or a frame; close the channel after an invalid one."""
+        """Handle a call or a frame; close the channel after an invalid one."""
         if self.channel is None:
             return
         try:

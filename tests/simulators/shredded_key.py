@@ -40,7 +40,7 @@ class ShreddedKey:
         return self.front_end.records[self.key]
 
     def answer(self, action: str, members: dict[str, object], *records: KeyRecord) -> str:
-        """Return the id or the status in the answer to a request."""
+        """Return the key ID or the shredding status from the response to a request."""
         answer = self.front_end.answer(action, dict(members), *records)
         found: str = answer["KeyMetadata"]["KeyId"] if "KeyMetadata" in answer else answer["ShreddingStatus"]
         return found
@@ -60,7 +60,7 @@ class ShreddedKey:
     def request_receipt(
         self, host: int = 0, by: OperatorKey | None = None, **changed: object
     ) -> ReceiptSigned | Refusal:
-        """Return a module's answer to an operator who asks for its signature; the officer if none is named."""
+        """Return a module's response to an operator's request for its signature; by default the officer's."""
         return signed(self.domain, self.record, host, by, **changed)
 
     def receipt(self) -> bytes:
@@ -75,7 +75,7 @@ class ShreddedKey:
 def signed(
     domain: ModuleDomain, record: KeyRecord, host: int = 0, by: OperatorKey | None = None, **changed: object
 ) -> ReceiptSigned | Refusal:
-    """Return a module's answer to an operator who requests its signature on a receipt; by default the officer."""
+    """Return a module's response to an operator who requests its signature on a receipt; by default the officer."""
     asking = by or domain.keys["officer"]
     fields: dict[str, object] = {
         "head": record.head,

@@ -20,20 +20,20 @@ class Signer:
     """The owner of an asymmetric access key."""
 
     def __init__(self, number: int = 1) -> None:
-        """Make one of many keys, the same each time."""
+        """Derive a deterministic key from ``number``."""
         self._private = ec.derive_private_key(number + 1, ec.SECP256R1())
         self.public = self._private.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
         self.digest = sha256(self.public)
 
     def sign(self, action: str, body_digest: bytes, now: int, region: str, **changed: bytes) -> bytes:
-        """Return the signature of a request as proofs have it; ``changed`` has other values of headers."""
+        """Return a request's signature in the format used in proofs; ``changed`` overrides header values."""
         timestamp = datetime.fromtimestamp(now // 1000, UTC).strftime("%Y%m%dT%H%M%SZ")
         target = action if action.startswith(EXTENSION) else f"{KMS}{action}"
         sent = dict(zip(HEADERS, (b"localhost", timestamp.encode(), region.encode(), target.encode()), strict=True))
         return self.sign_headers(sent | {name.replace("_", "-"): value for name, value in changed.items()}, body_digest)
 
     def sign_headers(self, headers: dict[str, bytes], body_digest: bytes, service: str = "kms") -> bytes:
-        """Return the signature over these headers, which are sorted by name, as proofs have it."""
+        """Return the signature over these headers, which are sorted by name, in the format used in proofs."""
         names = ";".join(headers)
         lines = b"".join([b"%b:%b\n" % (name.encode(), value) for name, value in headers.items()])
         canonical = b"POST\n/\n\n%b\n%b\n%b" % (lines, names.encode(), body_digest.hex().encode())

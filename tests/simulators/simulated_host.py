@@ -13,9 +13,9 @@ from keystead.errors import NotWrittenDown
 from tests.simulators.loop import ProcessState, SimLoop, fate
 
 EPOCH = 1_700_000_000_000
-"""Milliseconds at which simulations begin."""
+"""The time at which simulations begin."""
 START = 1_790_000_000_000
-"""Milliseconds at which a clock stands that nobody has set."""
+"""The initial time of a ``SettableClock``."""
 
 
 class SimClock:
@@ -84,7 +84,7 @@ class MemoryDisk:
         self._files: dict[str, bytes] = {}
         self._writes_left: int | None = None
         self.room: int | None = None
-        """How many more writes it takes before it is full; None if it has room enough."""
+        """The number of writes that succeed before the disk is full; None for no limit."""
 
     def cut_power_at(self, write: int) -> None:
         """Raise PowerCut in the n-th write or removal from now."""
@@ -107,7 +107,7 @@ class MemoryDisk:
         self._change(lambda: self._overwrite(name), lambda: self._files.pop(name, None))
 
     def hold(self, *, patient: bool = False) -> None:
-        """Lock the disk, which nobody else uses."""
+        """Do nothing: no other process uses this disk."""
 
     def release(self) -> None:
         """Unlock the disk."""
@@ -138,7 +138,7 @@ class MemoryLog:
     def __init__(self, files: dict[int, bytearray] | None = None) -> None:
         self.files = {} if files is None else files
         self.is_broken = False
-        """Whether nothing is acknowledged; all is written nevertheless, which is the worst that can be."""
+        """Whether writes fail. Appended data is stored all the same, which is the worst case."""
         self._doubtful = 0
         self.disk = 2**40
         """Size of the disk, which has nothing else."""
@@ -150,7 +150,7 @@ class MemoryLog:
         return max(self.files, default=0)
 
     def read(self, number: int, start: int = 0, size: int = -1) -> bytes:
-        """Return what a file holds, or a piece of it."""
+        """Return a file's content, or a range of it."""
         if number not in self.files:
             raise FileNotFoundError(number)
         return bytes(self.files[number][start : None if size < 0 else start + size])
@@ -176,7 +176,7 @@ class MemoryLog:
         self.files[number] = bytearray(content)
 
     def go_on(self, number: int, end: int) -> None:
-        """Keep what is there, and append after it."""
+        """Truncate the file at ``end`` and continue appending there."""
         del self.files[number][end:]
         self._doubtful = 0
 

@@ -1,4 +1,4 @@
-"""SoftHSM 2, a real PKCS #11 library, with its tokens in a temporary folder."""
+"""SoftHSM 2, a real PKCS #11 library, with its tokens in a temporary directory."""
 
 import os
 import subprocess
@@ -54,7 +54,7 @@ class UnreliableHsm:
     """SoftHSM behind a wrapper library that returns errors chosen by the test, and records keys."""
 
     def __init__(self, folder: Path) -> None:
-        """Compile the wrapper library into the folder."""
+        """Compile the wrapper library into the directory."""
         self._folder = folder
         self.library = str(folder / "unreliable.so")
         source = Path(__file__).with_name("unreliable_hsm.c")

@@ -1,4 +1,4 @@
-"""An ssh-agent on a real Unix socket with scripted answers, and a FIDO device behind one.
+"""An ssh-agent on a real Unix socket with scripted responses, and a FIDO device behind one.
 
 The device signs as OpenSSH's PROTOCOL.u2f specifies, so the real ``ssh-keygen`` accepts the agent.
 """
@@ -24,7 +24,7 @@ FAILURE: Final = string(b"\x05")
 USER_PRESENT: Final = 0x01
 
 Answers = Callable[[bytes], bytes]
-"""What is sent, with its length, when this was asked."""
+"""Maps a request to the response, including its length prefix."""
 
 
 class FakeAgent:
@@ -45,7 +45,7 @@ class FakeAgent:
                 connection = self._listener.accept()[0]
             except OSError:  # closed
                 return
-            with suppress(OSError):  # who came went away in the middle
+            with suppress(OSError):  # the client disconnected mid-request
                 self._converse(connection)
 
     def _converse(self, connection: socket.socket) -> None:
@@ -69,13 +69,13 @@ class FidoDevice:
         self._key = Ed25519PrivateKey.from_private_bytes(hashlib.sha256(b"device %d" % seed).digest())
         self.application = application
         self.flags = USER_PRESENT
-        """What the device says of the person before it; 0 is nobody."""
+        """The device's user presence flags; 0 means that no user is present."""
         self.counter = 0
         raw = self._key.public_key().public_bytes_raw()
         self.public = OperatorPublic(kind=FIDO_KEY, ed25519=raw, application=application)
 
     def answer(self, asked: bytes) -> bytes:
-        """Answer an agent request as an ssh-agent with only this key."""
+        """Respond to an agent request as an ssh-agent with only this key."""
         if asked[0] == IDENTITIES:
             return string(IDENTITIES_ANSWER + struct.pack(">I", 1) + string(self.public.wire()) + string(b"device"))
         reader = Reader(asked[1:])

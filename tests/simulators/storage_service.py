@@ -33,7 +33,7 @@ _CONNECTION: Any = SimpleNamespace(
 
 
 class Sent:
-    """What a client receives."""
+    """Collects the response that a client receives."""
 
     transport = None
 
@@ -46,7 +46,7 @@ class Sent:
         self.content += bytes(chunk)
 
     async def write_headers(self, _status: str, _headers: object) -> None:
-        """Receive the beginning."""
+        """Receive the headers."""
         self.output_size += 1
 
     async def write_eof(self, chunk: bytes = b"") -> None:
@@ -58,7 +58,7 @@ class Sent:
 
 
 class Answer(msgspec.Struct, frozen=True):
-    """An answer as the client has it."""
+    """A response as the client receives it."""
 
     status: int
     headers: Mapping[str, str]
@@ -66,12 +66,12 @@ class Answer(msgspec.Struct, frozen=True):
 
 
 class Keys:
-    """Customers' keys that encrypt nothing, but open only what was encrypted under them for the same object."""
+    """KMS keys that do not really encrypt, but decrypt only with the same key and encryption context."""
 
     def __init__(self, randomness: Randomness) -> None:
         self._randomness = randomness
         self.versions: dict[str, int] = {}
-        """The newest material of each usable key."""
+        """The newest version of each usable key."""
 
     def make(self, number: int) -> str:
         """Make a key and return its ARN."""
@@ -80,7 +80,7 @@ class Keys:
         return arn
 
     async def execute(self, request: ProvenKeyRequest, _voucher: bytes, _region: Region) -> bytes:
-        """Answer a request to AWS KMS."""
+        """Handle a KMS request."""
         await asyncio.sleep(0.001)
         asked = msgspec.json.decode(request.body)
         if request.action == "GenerateDataKey":
@@ -112,7 +112,7 @@ def _digest(context: Mapping[str, str]) -> bytes:
 
 
 class Owner:
-    """Permits whatever clients ask, as an authentication service does for the owner of all buckets."""
+    """Allows every request, as an authentication service does for the owner of all buckets."""
 
     def __init__(self, default_key: str) -> None:
         self._bucket = Bucket(name="bucket", account=ACCOUNT, region=REGION, created=0, default_key=default_key)
@@ -146,7 +146,7 @@ def storage_service(
 async def call(
     service: Application, method: str, path: str, headers: Mapping[str, str] | None = None, body: bytes = b""
 ) -> Answer:
-    """Send a request and return the answer."""
+    """Send a request and return the response."""
     sent = Sent()
     given = CIMultiDict({"Host": "localhost", "Content-Length": str(len(body)), **(headers or {})})
     raw = tuple([(name.encode(), value.encode()) for name, value in given.items()])

@@ -1,6 +1,6 @@
 """A vault in memory that encrypts exactly as a security module does, under a domain key that tests can read.
 
-``opened`` counts the opened records, so that a test can verify that a request was refused before any key was used.
+``opened`` counts the opened records, so that a test can verify that a request was rejected before any key was used.
 """
 
 from collections.abc import Callable, Mapping

@@ -1,4 +1,4 @@
-"""Tokens of an OpenID Connect issuer, and of whoever pretends to be one."""
+"""Genuine and forged tokens of an OpenID Connect issuer."""
 
 import hmac
 import json
@@ -22,13 +22,13 @@ def encoded(content: bytes) -> str:
 
 @cache
 def signing_key(number: int = 1) -> rsa.RSAPrivateKey:
-    """Return one of the keys of this process, because making one takes long."""
+    """Return one of the RSA keys that this process caches, because generating them is slow."""
     assert number
     return rsa.generate_private_key(public_exponent=65537, key_size=2048)
 
 
 def key_set(number: int = 1, **members: Any) -> dict[str, Any]:
-    """Return the public key as a JSON Web Key Set; ``members`` are further ones of the key."""
+    """Return the public key as a JSON Web Key Set; ``members`` adds or overrides fields of the key."""
     numbers = signing_key(number).public_key().public_numbers()
     modulus, exponent = (encoded(one.to_bytes((one.bit_length() + 7) // 8, "big")) for one in (numbers.n, numbers.e))
     key = {"kty": "RSA", "use": "sig", "alg": "RS256", "kid": "1", "n": modulus, "e": exponent}
@@ -36,7 +36,7 @@ def key_set(number: int = 1, **members: Any) -> dict[str, Any]:
 
 
 def signed_token(claims: Mapping[str, Any] | str, header: Mapping[str, Any] = HEADER, number: int = 1) -> str:
-    """Return a token with these claims, which are JSON already if they are a text."""
+    """Return a signed token with these claims; a string is taken to be JSON already."""
     text = claims if isinstance(claims, str) else json.dumps(claims)
     signed = f"{encoded(json.dumps(header).encode())}.{encoded(text.encode())}"
     return f"{signed}.{encoded(signing_key(number).sign(signed.encode(), padding.PKCS1v15(), SHA256()))}"
@@ -48,7 +48,7 @@ def unsigned_token(claims: Mapping[str, Any], algorithm: str = "none") -> str:
 
 
 def confused_token(claims: Mapping[str, Any]) -> str:
-    """Return a token with an HMAC under the public key, which everybody has."""
+    """Return an algorithm confusion forgery: a token with an HMAC under the public key."""
     signed = unsigned_token(claims, "HS256").removesuffix(".")
     public = signing_key().public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
     return f"{signed}.{encoded(hmac.digest(public, signed.encode(), sha256))}"

@@ -30,7 +30,7 @@ class ClientRequest:
 
 
 Script: TypeAlias = Generator[ClientRequest, Answer | None, None]
-"""Is sent the answer, or None if there was none."""
+"""A generator that yields requests and receives each response, or None if there was none."""
 
 
 class Workload:

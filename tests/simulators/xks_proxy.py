@@ -1,7 +1,7 @@
 """A proxy for external keys, with real HTTPS and AES-GCM; botocore verifies its requests' signatures.
 
 Written from the specification, https://github.com/aws/aws-kms-xksproxy-api-spec. A test may change ``keys``,
-``disabled`` and ``managers`` while the proxy runs, and replace its answers.
+``disabled`` and ``managers`` while the proxy runs, and replace its responses.
 """
 
 import base64
@@ -30,18 +30,18 @@ ACCESS_KEY = "A" * 20
 SECRET = "s" * 43
 PATH = "/payments/kms/xks/v1"
 PATHS = re.compile(r"/(?:payments|copy-[0-9]+)/kms/xks/v1/")
-"""What the proxy answers at: all of them lead to the same keys."""
+"""The path prefixes that the proxy serves; all of them lead to the same keys."""
 STATUS = {
     "AccessDeniedException": 403,
     "AuthenticationFailedException": 401,
     "InvalidUriPathException": 404,
     "KeyNotFoundException": 404,
 }
-"""HTTP status of the errors that are no 400."""
+"""The HTTP status of each error whose status is not 400."""
 
 
 class XksError(Exception):
-    """The proxy answers with this error."""
+    """An error that the proxy returns."""
 
 
 @dataclass
@@ -55,15 +55,15 @@ class Proxy:
     managers: list[str] = field(default_factory=lambda: ["ACTIVE"])
     secret: str = SECRET
     about: bytes = b"version=1"
-    """The metadata of its ciphertexts; none if empty."""
+    """The metadata of the proxy's ciphertexts; omitted if empty."""
     asked: list[tuple[str, dict[str, Any]]] = field(default_factory=list)
-    """Path and body of every authenticate request."""
+    """Path and body of every authenticated request."""
     refusing: str = ""
-    """The error that every authenticate request is answered with, if any."""
+    """The error to return for every authenticated request, if any."""
     answering: Callable[[dict[str, Any]], Any] = lambda answer: answer
-    """What becomes of an answer before it is sent."""
+    """Transforms each response before it is sent."""
     after_answer: Callable[[BaseHTTPRequestHandler], None] = lambda _: None
-    """What else is done with the connection then."""
+    """Called with the connection's handler after each response."""
 
     def add(self, key: str) -> str:
         """Create a key and return its id."""
@@ -71,7 +71,7 @@ class Proxy:
         return key
 
     def answer(self, path: str, asked: dict[str, Any]) -> dict[str, Any]:
-        """Return the answer to an authenticated request."""
+        """Return the response to an authenticated request."""
         self.asked.append((path, asked))
         if self.refusing:
             raise XksError(self.refusing)
@@ -171,7 +171,7 @@ def running_proxy(folder: Path) -> Iterator[Proxy]:
             proxy.after_answer(self)
 
         def log_message(self, *_: object) -> None:
-            """Keep quiet."""
+            """Suppress the access log."""
 
     class Server(ThreadingHTTPServer):
         daemon_threads = True
@@ -181,7 +181,7 @@ def running_proxy(folder: Path) -> Iterator[Proxy]:
             return tls.wrap_socket(plain, server_side=True, do_handshake_on_connect=False), address
 
         def handle_error(self, *_: object) -> None:
-            """A client that went away is no error."""
+            """Ignore clients that disconnect."""
 
     with Server(("127.0.0.1", 0), Handler) as server:
         proxy.port = server.server_address[1]

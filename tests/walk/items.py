@@ -6,9 +6,9 @@ CreateKey error TagException: it fails with this error.
 
 CreateKey input Tags.TagKey: the member is accepted, in a request that succeeds or would without DryRun.
 
-CreateKey output KeyMetadata.Arn: the answer has the member.
+CreateKey output KeyMetadata.Arn: the response has the member.
 
-CreateKey constraint Tags max: a request is refused for it, with the service's message.
+CreateKey constraint Tags max: a request is rejected for violating it, with the service's message.
 
 KeySpec RSA_2048: the value is accepted or returned.
 """
@@ -35,7 +35,7 @@ COMMON = frozenset(
         "ValidationException",
     }
 )
-"""What every operation may answer and none declares."""
+"""Errors that any operation can return without declaring them."""
 KINDS = {
     "must not be null": "required",
     "less than or equal": "max",
@@ -43,7 +43,7 @@ KINDS = {
     "regular expression": "pattern",
     "enum value set": "enum",
 }
-"""Constraints by how their demands read."""
+"""Kinds of constraints, by a phrase in their error messages."""
 CLAUSE = re.compile(
     r"(?:^|; |: )Value (?:'.*?' |null )?at '([^']*)' failed to satisfy constraint: (.*?)(?=; Value |$)", re.DOTALL
 )

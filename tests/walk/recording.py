@@ -1,6 +1,6 @@
 """A pytest plugin that records which items of the AWS KMS service model the boto3 clients of this process cover.
 
-Use ``pytest -p tests.walk.recording`` with a folder in ``WALK_RECORD``. Each process, including each worker of
+Use ``pytest -p tests.walk.recording`` with a directory in ``WALK_RECORD``. Each process, including each worker of
 pytest-xdist, writes a file there at the end. The plugin subscribes to events of boto3's default session, so tests need
 no changes.
 """

@@ -1,4 +1,4 @@
-"""Marks the secrets of real security modules. Python loads this file if PYTHONPATH names its folder.
+"""Marks the secrets of real security modules. Python loads this file if PYTHONPATH names its directory.
 
 In the process of a security module, random bytes for a secret begin with a mark for their purpose. The file named by
 KEYSTEAD_MARKED gets a line for each. The product does not know about this.
@@ -15,7 +15,7 @@ MASKED = {
     "session": "112f2e6bf23c795b2a363b342e",
     "released": "112f2e6bf33c785b2a363b342e",
 }
-"""The marks, in hexadecimal, each byte XOR MASK: every process loads this file, and must not hold a mark by that."""
+"""The marks in hexadecimal, each byte XOR ``MASK``, because loading this file must not put a mark in memory."""
 PURPOSES = {
     "renew": "root",
     "issue": "key",
@@ -51,10 +51,10 @@ def install_marks() -> None:
 
     def marked(self: SystemRandomness, buffer: bytearray | memoryview) -> None:
         fill(self, buffer)
-        found = purpose(sys._getframe(1))  # noqa: SLF001 -- who asks decides the mark
+        found = purpose(sys._getframe(1))  # noqa: SLF001 -- the caller determines the mark
         if found is not None and len(buffer) >= 32:
             buffer[: len(marks[found])] = marks[found]
-            with open(os.environ["KEYSTEAD_MARKED"], "a") as response:  # noqa: PTH123 -- as early and as small as can be
+            with open(os.environ["KEYSTEAD_MARKED"], "a") as response:  # noqa: PTH123 -- avoids importing pathlib at startup
                 response.write(f"{found}\n")
 
     SystemRandomness.fill = marked  # type: ignore[method-assign]

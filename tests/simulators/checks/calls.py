@@ -1,4 +1,4 @@
-"""Invariants I1, I2, I3, I7 and I9: what clients were answered, compared with earlier answers."""
+"""Invariants I1, I2, I3, I7 and I9, checked by comparing each response to a client with earlier responses."""
 
 from collections.abc import Iterator
 from math import inf
@@ -22,11 +22,11 @@ def lost(history: History, timeline: Timeline) -> Iterator[str]:
     read = {call.ciphertext for call in history.calls if _decrypts(call) and call.invoked >= history.closing}
     for ciphertext, maker in timeline.made.items():
         if ciphertext not in read and not _excused(history, timeline, _key_of(maker)):
-            yield f"{_label(maker)}: its ciphertext was not decrypted when all was read again"
+            yield f"{_label(maker)}: its ciphertext was not decrypted in the final check"
     used = {_key_of(call) for call in history.calls if _worked(call) and call.invoked >= history.closing}
     for key_id in timeline.created.keys() - used:
         if not _excused(history, timeline, key_id):
-            yield f"key {key_id}: acknowledged, and not used when all was read again"
+            yield f"key {key_id}: acknowledged, but not used in the final check"
 
 
 def _refused_though_there(history: History, timeline: Timeline, call: Call) -> Iterator[str]:
@@ -40,7 +40,7 @@ def _refused_though_there(history: History, timeline: Timeline, call: Call) -> I
     if call.code == DENIED and any(timeline.possibly_denied(key_id, call) for key_id in keys):
         return
     if call.code in OF_A_LOST_ONE or (call.code in OF_A_CLOSED_KEY and not closed):
-        yield f"{_label(call)}: refused with {call.code}, though what it needs was acknowledged"
+        yield f"{_label(call)}: rejected with {call.code}, although its key and ciphertext were acknowledged"
 
 
 def _rightly_asked(timeline: Timeline, call: Call) -> bool:
@@ -66,7 +66,7 @@ def _excused(history: History, timeline: Timeline, key_id: str) -> bool:
 
 
 def resurrected(history: History, timeline: Timeline) -> Iterator[str]:
-    """I2: after the end of a key was acknowledged, nothing uses the key or decrypts its ciphertexts."""
+    """I2: after its deletion was acknowledged, a key is never used and its ciphertexts are never decrypted."""
     for call in history.calls:
         for key_id in _keys_of(timeline, call) & history.ended.keys():
             if _worked(call) and call.invoked > history.ended[key_id]:
@@ -77,7 +77,7 @@ def resurrected(history: History, timeline: Timeline) -> Iterator[str]:
 
 
 def confused(history: History, timeline: Timeline) -> Iterator[str]:
-    """I3: answers are for exactly the requested key, version, context and plaintext."""
+    """I3: each response is for exactly the requested key, version, context and plaintext."""
     for call in history.calls:
         if call.fate is Ending.DONE and call.operation in USES:
             yield from _wrong_key(call)
@@ -104,7 +104,7 @@ def _wrong_version(timeline: Timeline, call: Call) -> Iterator[str]:
 def _wrong_opening(timeline: Timeline, call: Call) -> Iterator[str]:
     maker = timeline.made.get(call.ciphertext)
     if maker is None:
-        yield f"{_label(call)}: opened a ciphertext that nobody was given"
+        yield f"{_label(call)}: decrypted a ciphertext that no client received"
         return
     if call.operation == "Decrypt" and _key_of(call) != _key_of(maker):
         yield f"{_label(call)}: opened by key {_key_of(call)}, made by key {_key_of(maker)}"
@@ -112,13 +112,13 @@ def _wrong_opening(timeline: Timeline, call: Call) -> Iterator[str]:
         yield f"{_label(call)}: opened with another encryption context"
     plaintext = _plaintext_of(timeline, maker)
     if call.operation == "Decrypt" and plaintext is not None and call.answer and call.answer.plaintext != plaintext:
-        yield f"{_label(call)}: gave another plaintext"
+        yield f"{_label(call)}: returned the wrong plaintext"
 
 
 def unlogged(history: History, _timeline: Timeline) -> Iterator[str]:
-    """I7: every use has an audit record that was durable before the client got its answer.
+    """I7: every use of a key has an audit record that was durable before the client received the response.
 
-    A use has two if a module died or stopped before it answered, and the request was sent to another.
+    A call has two records if a module died or stopped before responding and the request was retried on another module.
     """
     if history.audit is None:
         return
@@ -126,7 +126,7 @@ def unlogged(history: History, _timeline: Timeline) -> Iterator[str]:
     durable = {record.request_id: record.durable for record in latest_first}
     for call in history.calls:
         if _worked(call) and call.answer and durable.get(call.answer.request_id, inf) > call.returned:
-            yield f"{_label(call)}: released before its record was durable, if it has any"
+            yield f"{_label(call)}: response was sent without a durable audit record"
 
 
 def served_after_closing(history: History, timeline: Timeline) -> Iterator[str]:

@@ -13,9 +13,9 @@ def without_quorum(history: History, _timeline: Timeline) -> Iterator[str]:
     for seen in states.values():
         judge = seen if seen.version == 0 else states.get(seen.predecessor)
         if judge is None:
-            yield f"{_label(seen)}: follows a state that nobody was seen with"
+            yield f"{_label(seen)}: its predecessor was never observed"
         elif len(seen.signers & judge.governors) < max(judge.needed, 1):
-            yield f"{_label(seen)}: {len(seen.signers & judge.governors)} of {judge.needed} signatures that it needed"
+            yield f"{_label(seen)}: {len(seen.signers & judge.governors)} of {judge.needed} required signatures"
 
 
 def forked(history: History, _timeline: Timeline) -> Iterator[str]:
@@ -33,7 +33,7 @@ def forked(history: History, _timeline: Timeline) -> Iterator[str]:
         reached[seen.module] = seen.version
         before = tokens.get(seen.version - 1, set())
         if seen.version > 0 and before and seen.predecessor not in before:
-            yield f"{_label(seen)}: its predecessor is no state of version {seen.version - 1}"
+            yield f"{_label(seen)}: its predecessor is not a state of version {seen.version - 1}"
 
 
 def _label(seen: InstalledState) -> str:

@@ -1,7 +1,7 @@
-"""Whether concurrent calls had the effect of calls one after the other (linearizability).
+"""A linearizability check: whether concurrent calls had the effect of some sequential execution.
 
-The search tries every order in which no call comes before one that had ended when it began. A call without an answer
-may have had its effect at any time since, or none.
+The search tries every order in which no call precedes one that ended before it began. A call without a response may
+have taken effect at any time after it began, or not at all.
 """
 
 from collections.abc import Callable, Hashable, Sequence
@@ -14,17 +14,17 @@ State = TypeVar("State", bound=Hashable)
 
 
 class Impossible(Exception):
-    """A call cannot have had this answer in this state."""
+    """The call cannot have had this response in this state."""
 
 
 class Call(msgspec.Struct, frozen=True):
-    """A call with its answer, and when it began and ended."""
+    """A call with its response, start time and end time."""
 
     began: float
     what: tuple[str, ...]
     ended: float = inf
     answer: Hashable = None
-    """None while there is no answer."""
+    """None until there is a response."""
 
 
 def has_an_order(calls: Sequence[Call], first: State, after: Callable[[State, Call], State]) -> bool:

@@ -1,4 +1,4 @@
-"""Invariants I4 and I8: bytes that were seen outside the modules."""
+"""Invariants I4 and I8, checked on the bytes that were observed outside the security modules."""
 
 import base64
 from collections import defaultdict
@@ -25,7 +25,7 @@ def exposed(history: History, _timeline: Timeline) -> Iterator[str]:
             continue
         for name, forms in needles.items():
             if any(needle in seen for needle in forms):
-                yield f"{name} stands in {place}"
+                yield f"{name} appears in {place}"
 
 
 class SubstringFilter:

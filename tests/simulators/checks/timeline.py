@@ -1,4 +1,7 @@
-"""When a key was certainly or possibly closed to use, derived from the answers to clients."""
+"""When a key was certainly or possibly closed, derived from the responses to clients.
+
+A key is closed while it is disabled, pending deletion, or denied to everyone by its policy.
+"""
 
 from collections import defaultdict
 from typing import Final
@@ -7,7 +10,7 @@ from tests.simulators.history import Call, Ending, History
 
 CLOSES: Final = frozenset({"DisableKey", "ScheduleKeyDeletion"})
 _STATE, _POLICY = "state", "policy"
-"""A key has two doors. Each is opened by what is for it alone."""
+"""Two independent gates can close a key: its state and its policy. Each is reopened by its own operation."""
 _OPENS: Final = {"EnableKey": _STATE, "PutKeyPolicy": _POLICY}
 _CLOSES: Final = dict.fromkeys(CLOSES, _STATE)
 

@@ -66,7 +66,7 @@ def repository(request: pytest.FixtureRequest) -> str:
 
 
 MOST_KEYS = 1000
-"""Keys that an account may have in one region; more than the tests of anything else need."""
+"""The quota per account and region; high enough not to affect other tests."""
 
 
 def ports_of(database: Database) -> Ports:

@@ -1,4 +1,4 @@
-"""A program that tells one history of a fleet and prints the digest of its trace: ``python -m ... SEED``."""
+"""Runs one scenario with a module pool and prints the digest of its trace: ``python -m ... SEED``."""
 
 import asyncio
 import hashlib
@@ -8,7 +8,7 @@ from tests.unit.transport.pool_world import PoolWorld, in_world, item
 
 
 async def history(world: PoolWorld) -> str:
-    """Return the trace of two hundred items among cut connections, a pause, a death and a return."""
+    """Return the trace of 200 items with broken connections, a paused module, and a killed and restarted one."""
     world.network.cut_chance = 0.02
     asked = []
     for number in range(200):

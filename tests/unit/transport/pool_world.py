@@ -1,4 +1,4 @@
-"""A front end's fleet and its modules in a simulated world."""
+"""A front end's module pool and its modules in a simulated network."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -20,7 +20,7 @@ def item(text: str) -> Item:
 
 
 class PoolWorld:
-    """Modules ``module-1`` ... in processes of their own, and the fleet of a front end."""
+    """Modules, each in its own simulated process, and a front end's module pool."""
 
     def __init__(self, seed: int, modules: int = 2, remote: int = 0) -> None:
         """The last ``remote`` modules are on another host."""
@@ -76,7 +76,7 @@ class PoolWorld:
 
 
 def in_world(story: Callable[[PoolWorld], Awaitable[T]], seed: int = 1, modules: int = 2, remote: int = 0) -> T:
-    """Tell a story in a world where all modules run and the fleet is attached to each."""
+    """Run a scenario in which all modules are running and the pool is attached to each."""
 
     async def told() -> T:
         world = PoolWorld(seed, modules, remote)

@@ -34,7 +34,7 @@ class Domain:
         self.have(*people)
 
     def have(self, *people):
-        """Go on to the next version, with these operators."""
+        """Advance to the next version, with these operators."""
         self.version += 1
         by_id = {one.operator.id: one.operator for one in people}
         if self.state is not None:
@@ -45,7 +45,7 @@ class Domain:
 
 
 class Database:
-    """One row for each register. It may lie: ``shown`` is what it shows instead."""
+    """A database with one row for the identity store. If ``shown`` is set, it returns that row instead."""
 
     def __init__(self):
         self.row: tuple[int, bytes] | None = None
@@ -63,7 +63,7 @@ class Database:
         return await work(self)
 
     async def execute(self, statement, values=()):
-        """Store the row, if it is newer or need not be."""
+        """Store the row, unless the statement is conditional and the row is not newer."""
         _, generation, sealed = values
         if "WHERE" in statement and self.row is not None and self.row[0] >= generation:
             return 0
@@ -81,7 +81,7 @@ class Wire:
     async def connect(self, address, handler):
         """Connect to a service."""
         if address not in self.services:
-            raise PeerUnavailable("nobody listens")
+            raise PeerUnavailable("connection refused")
         served = self.services[address]()
         near, far = _End("back", handler), _End(address, served)
         near.relayed = far.relayed = self.relayed
@@ -165,7 +165,7 @@ class Host:
         return RegisterClient(self.wire, other, self.identity, lambda: self.domain.state, DICE)
 
     async def join(self, other):
-        """Get the register from another host, as a new host does."""
+        """Get the identity store from another host, as a new host does."""
         given = await self.client(other).ask(0, b"")
         assert given is not None
         assert given.key is not None
@@ -174,7 +174,7 @@ class Host:
         return self.start()
 
     async def look(self, *others):
-        """Look at the database, and ask other hosts."""
+        """Poll the database and these other hosts."""
         await self.sharing.look_at_database(self.database)
         await self.sharing.look_at_hosts([self.client(other) for other in others])
 

@@ -1,4 +1,4 @@
-"""Fakes of what stands behind the front end, and a client that calls the application without a network."""
+"""Fakes of the services behind the front end, and a client that calls the application without a network."""
 
 import asyncio
 import json
@@ -52,7 +52,7 @@ TYPE = "application/x-amz-json-1.1"
 
 
 class CountingRandomness:
-    """Bytes that count up, so that each is known."""
+    """Returns consecutive byte values, so that tests can predict them."""
 
     def __init__(self) -> None:
         self._next = 0
@@ -68,7 +68,7 @@ class CountingRandomness:
 
 
 def stating(**claims: Any) -> bytes:
-    """Return a proof that says something else than ``PROOF``."""
+    """Return a proof whose claims differ from those of ``PROOF``."""
     return ClaimsProver(bytes(32)).prove(replace(CLAIMS, id=bytes(range(16)), **claims))
 
 
@@ -87,7 +87,7 @@ class FakeAuthentication:
         return self._verdict(request)
 
     async def vouches(self) -> bool:
-        """Count the question."""
+        """Count the health check, and return whether no error is set."""
         self.checks += 1
         return self.error is None
 
@@ -101,7 +101,7 @@ class FakeAuthentication:
 
 
 class FakeModules:
-    """Answers each item as the test says; remembers what it was asked."""
+    """Returns the outcome that the test configures for each item, and records the items."""
 
     def __init__(self) -> None:
         self.asked: list[Item] = []
@@ -110,12 +110,12 @@ class FakeModules:
         self.answer: Callable[[Item], Outcome] = lambda item: done(item, b"{}")
 
     async def submit(self, item: Item, voucher: bytes, digest: bytes = b"") -> Outcome:
-        """Answer."""
+        """Return the item's outcome."""
         assert digest in {b"", sha256(item.body).digest()}
         return self._outcome(item, voucher)
 
     def announce(self, heads: Sequence[bytes]) -> None:
-        """Remember what is shown."""
+        """Record the announced metadata."""
         self.shown += heads
 
     def _outcome(self, item: Item, voucher: bytes) -> Outcome:
@@ -141,7 +141,7 @@ class WatchedRepository(MemoryKeyRepository):
         return await super().record(key_id, owner)
 
     async def apply(self, change: Change, **_: bool) -> None:
-        """Write after what happens first."""
+        """Run ``before_write``, then write."""
         if self.before_write is not None:
             await self.before_write()
         if self.error is not None:
@@ -150,12 +150,12 @@ class WatchedRepository(MemoryKeyRepository):
 
 
 def done(item: Item, body: bytes, change: Change | None = None) -> Outcome:
-    """The outcome of an item that was executed."""
+    """Return the outcome of a successful item."""
     return Outcome(sha256(item.body).digest(), "", None, body, change)
 
 
 def failed(item: Item, code: str, message: str | None = None) -> Outcome:
-    """The outcome of an item that was not."""
+    """Return the outcome of a failed item."""
     return Outcome(sha256(item.body).digest(), code, message, b"")
 
 
@@ -166,7 +166,7 @@ def first_state(key_id: KeyId = KEY) -> KeyChange:
 
 
 def next_state(record: KeyRecord, head: bytes, key_id: KeyId = KEY) -> KeyChange:
-    """The state after the one that a module was shown."""
+    """Return a change that replaces the record that a module received."""
     return KeyChange(key_id, ACCOUNT, REGION, sha256(record.head).digest(), head, DOMAIN_KEY)
 
 
@@ -216,7 +216,7 @@ class FrontEnd:
         )
 
     async def answers(self) -> bool:
-        """Whether a module does."""
+        """Whether a module responds."""
         return self.modules_answer
 
     async def with_key(self) -> None:
@@ -233,7 +233,7 @@ class FrontEnd:
         path: str = "/",
         headers: dict[str, str] | None = None,
     ) -> Answer:
-        """Send one request to the application and return its answer."""
+        """Send one request to the application and return its response."""
         given = {"X-Amz-Target": f"TrentService.{operation}", "Content-Type": TYPE} if headers is None else headers
         request = request_of(given, body, method=method, path=path, secure=True)
         answer = await response_to(self.application, request)

@@ -39,7 +39,7 @@ def founded(seed: int) -> Parties:
 
 
 def run(main: Coroutine[Any, Any, None]) -> None:
-    """Run a coroutine on the event loop of the roles."""
+    """Run a coroutine on the event loop that services use."""
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(main)
 
@@ -52,16 +52,16 @@ class Events:
         self._written = asyncio.Event()
 
     def info(self, event: str, **fields: object) -> None:
-        """Keep an event."""
+        """Record an event."""
         self.events.append((event, fields))
         self._written.set()
 
     def rarely(self, _level: str, event: str, /, **fields: object) -> None:
-        """Keep an event."""
+        """Record an event."""
         self.info(event, **fields)
 
     async def until(self, event: str, **expected: object) -> dict[str, object]:
-        """Return the fields of an event with these fields, which is awaited."""
+        """Wait for an event with these fields, and return all its fields."""
         while True:
             for name, fields in self.events:
                 if name == event and expected.items() <= fields.items():
@@ -172,7 +172,7 @@ class Service:
 
 
 async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Return everything."""
+    """Send back everything that is received."""
     while piece := await reader.read(1 << 16):
         writer.write(piece)
         await writer.drain()

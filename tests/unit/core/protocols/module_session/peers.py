@@ -63,7 +63,7 @@ class Peers:
 
 
 class Wire:
-    """A connection that passes every message through ``bend``."""
+    """A connection that passes every frame through ``tamper``."""
 
     session: Session
     client_nonce: bytes
@@ -86,7 +86,7 @@ class Wire:
         assert heard == Answered(answer)
 
     def answer_attach(self, call: Call) -> Attached:
-        """Answer like the module."""
+        """Respond to Attach as the module does."""
         assert isinstance(call.request, Attach)
         owner, key = self.module.opened(call.request.operator_key_token)
         return self.far.attach(call.request, owner, key, self.module.domain.clock.now())
