@@ -1,1 +1,1 @@
-"""What must be true: formats, rules and decisions as functions of values; no I/O, no clock, no randomness."""
+"""Formats, rules and decisions as pure functions, without I/O, clocks or randomness."""

@@ -37,11 +37,11 @@ class Chain(msgspec.Struct, frozen=True, array_like=True):
     base_position: int
     """The position in the journal after which its entries start."""
     follows_rollback: bool
-    """Whether the chain before it has newer users, key stores or domain documents than the host had at its start."""
+    """Whether the previous chain has newer users, key stores or domain documents than the host had at its start."""
 
 
 class Segment(msgspec.Struct, frozen=True, array_like=True):
-    """What has changed on a host since the previous segment."""
+    """The changes on a host since the previous segment."""
 
     chain: Chain
     previous: SegmentLink
@@ -53,11 +53,11 @@ class Segment(msgspec.Struct, frozen=True, array_like=True):
     """False while the chain is still catching up with the host."""
     domain_version: int
     generations: dict[str, int]
-    """The generation of each register. Like ``domain_version``, this is the newest in the chain so far."""
+    """The generation of each sealed store. Like ``domain_version``, this is the newest in the chain so far."""
     documents: dict[str, bytes]
     """Files of the domain's directory, by name."""
     registers: dict[str, bytes]
-    """Sealed registers, by name."""
+    """The sealed stores (identity store and key store registry), by name."""
 
     @property
     def checkpoint(self) -> Checkpoint:
@@ -69,7 +69,7 @@ SEGMENT_CODEC: Final[StrictCodec[Segment]] = StrictCodec(Segment, "a segment of 
 
 
 def derive_stream_id(stream_key: bytes) -> str:
-    """Return the name of the folder that has the segments under this key."""
+    """Return the name of the directory that holds the segments encrypted under this key."""
     stream_id = bytearray(_STREAM_ID_BYTES)
     derive(stream_key, Label.BACKUP_STREAM_ID, b"", stream_id)
     return stream_id.hex()

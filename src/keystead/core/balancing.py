@@ -1,8 +1,8 @@
-"""How the processes that accept connections on one socket share them out.
+"""Balances connections between the processes that accept on one socket.
 
-Left to itself, such a socket gives most connections to whoever wakes up first. Clients keep their connections, so that
-one process would be busy while others are idle. Instead, each one leaves a new connection to the others for a moment,
-and the busier it is, the longer.
+By default, the process that wakes up first gets most connections. Clients keep their connections open, so that process
+would be busy while others are idle. Instead, each process delays accepting a new connection, and the busier it is, the
+longer it waits.
 """
 
 from collections.abc import Sequence
@@ -11,14 +11,13 @@ from typing import Final
 import msgspec
 
 FULL: Final = 0.9
-"""Demand of a process that has as much work as it can do."""
+"""A process whose CPU demand exceeds this cannot take more work."""
 SPARE: Final = 0.6
-"""Demand of one that can take over work from it."""
+"""A process whose CPU demand is below this can take over work from a saturated one."""
 _PER_CONNECTION: Final = 0.001
-"""Seconds for each connection that a process has more than the least busy one."""
+"""Accept delay for each connection by which a process exceeds the least busy one."""
 _LONGEST: Final = 0.005
 _FULL: Final = 0.01
-"""Seconds of a process that should get rid of connections."""
 
 
 class Load(msgspec.Struct, frozen=True):
@@ -26,12 +25,12 @@ class Load(msgspec.Struct, frozen=True):
 
     connections: int
     demand: float
-    """Part of the last moments in which it used a processor core or waited for one."""
+    """Fraction of recent time in which the process used a CPU core or waited for one."""
     can_serve: bool
 
 
 def hesitation(own: Load, others: Sequence[Load]) -> float | None:
-    """Return for how many seconds to leave a new connection to the others; None if it is theirs."""
+    """Return the seconds to wait before accepting a new connection; None to leave it to other processes."""
     able = [one for one in others if one.can_serve]
     if not able:
         return 0.0
@@ -39,20 +38,20 @@ def hesitation(own: Load, others: Sequence[Load]) -> float | None:
         return None
     if _is_overloaded(own, able):
         return _FULL
-    # Whoever is full takes no more, unless all are.
+    # A saturated process takes no more connections, unless all are saturated.
     rivals = [one for one in able if own.demand > FULL or one.demand <= FULL]
     least = min((one.connections for one in rivals), default=own.connections)
     return min(max(0, own.connections - least) * _PER_CONNECTION, _LONGEST)
 
 
 def surplus(own: Load, others: Sequence[Load]) -> int:
-    """Return how many connections to end, so that their clients come back to another process."""
+    """Return how many connections to close, so that their clients reconnect to another process."""
     able = [one for one in others if one.can_serve]
     if able and not own.can_serve:
         return own.connections
     if not _is_overloaded(own, able):
         return 0
-    # All processes do this at once if one of them has just started. Then each of them gives it its part.
+    # When a process has just started, all the others shed connections at once, so each sheds only its share.
     least = min(one.demand for one in able)
     return max(1, round(own.connections * (own.demand - least) / (len(others) + 1)))
 

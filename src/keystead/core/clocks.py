@@ -1,12 +1,12 @@
-"""Judges whether a host's clock is so wrong that it should leave requests to other hosts.
+"""Decides whether a host's clock is so wrong that the host should leave requests to other hosts.
 
-A host whose clock is more than five minutes off refuses every request, because signatures seem too old or from the
-future. Nobody can tell it for certain which clock is right, so one liar or one wrong clock must never decide:
+A host whose clock is more than five minutes off rejects every request, because signatures appear expired or not yet
+valid. No host can know for certain which clock is right, so a single lying host or wrong clock must never decide:
 
-- The database and more than half of the other hosts agree, and at least two hosts. So whoever controls the database or
-  one other host achieves nothing, nor does one machine with both.
-- One of those hosts is ready. Its clock agrees with that of the database, so it comes to another judgement about
-  itself. Hence two hosts never leave their requests to each other.
+- The database and more than half of the other hosts, at least two, must agree. An attacker who controls the database,
+  one other host, or one machine with both therefore achieves nothing.
+- One of those hosts must be ready. Its clock agrees with the database's, so it considers its own clock correct. Two
+  hosts therefore never leave their requests to each other.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,51 +18,51 @@ from keystead.core.protocols.proof import SKEW
 from keystead.core.protocols.sigv4.verification import WINDOW
 
 WRONG_FROM: Final = WINDOW
-"""Milliseconds from which on a host refuses clients' signatures."""
+"""A host whose clock is off by more than this rejects clients' signatures."""
 TOLERATED: Final = SKEW
-"""Milliseconds by which the clocks of two hosts may differ. Modules tolerate as much in proofs."""
+"""Allowed difference between the clocks of two hosts. Modules tolerate the same skew in proofs."""
 FEWEST_WITNESSES: Final = 2
-"""One could be on the same machine as the database."""
+"""A single witness could be on the same machine as the database."""
 
 
 class Offset(msgspec.Struct, frozen=True):
-    """By how many milliseconds another clock is ahead of this host's: no less and no more than this."""
+    """Lower and upper bounds on how many milliseconds another clock is ahead of this host's."""
 
     least: int
     most: int
 
     @property
     def nearest(self) -> int:
-        """The smallest offset that is possible. A slow answer alone never looks like a wrong clock."""
+        """The possible offset that is closest to zero, so that a slow response never looks like a wrong clock."""
         return max(self.least, min(self.most, 0))
 
     def agrees_with(self, other: "Offset") -> bool:
-        """Whether both clocks certainly differ by less than a request may."""
+        """Whether the two clocks are certain to differ by no more than request signatures tolerate."""
         return max(self.most - other.least, other.most - self.least) <= WRONG_FROM
 
 
 class HostAnswer(msgspec.Struct, frozen=True):
-    """What another host answered."""
+    """Another host's response to a clock query."""
 
     offset: Offset
     is_ready: bool
-    """Whether it can serve requests."""
+    """Whether the host can serve requests."""
     certificate_expires: float | None = None
-    """Seconds since the epoch; None without TLS, and unless it is ready."""
+    """Seconds since the Unix epoch; None if the host does not use TLS or is not ready."""
 
 
 def offset(asked: int, waited: int, answer: int) -> Offset:
-    """Return the offset of a clock that was asked at the time ``asked``.
+    """Return the offset of a remote clock that was queried at local time ``sent_at``.
 
-    The answer, which is that clock's time, arrived after ``waited`` milliseconds.
+    The response contained ``remote_time`` and arrived after ``round_trip_ms``.
     """
     return Offset(answer - asked - waited, answer - asked)
 
 
 def should_leave(hosts: Sequence[HostAnswer | None], database: Offset | None) -> bool:
-    """Return whether this host should leave requests to others until its clock is right.
+    """Return whether this host should leave requests to other hosts until its clock is corrected.
 
-    ``hosts`` has every other host of the domain, and None for each that did not answer.
+    ``hosts`` has an item for every other host of the domain, which is None if that host did not respond.
     """
     if database is None or abs(database.nearest) <= WRONG_FROM:
         return False
@@ -76,9 +76,9 @@ def should_leave(hosts: Sequence[HostAnswer | None], database: Offset | None) ->
 
 
 def outliers(hosts: Mapping[str, HostAnswer | None]) -> frozenset[str]:
-    """Return the hosts whose services would refuse what this host has checked, by their names.
+    """Return the names of the hosts whose clocks differ so much that they would reject this host's proofs.
 
-    There are none if all hosts that answered differ from this one: then its own clock may be wrong.
+    The result is empty if all responding hosts differ from this one, because then its own clock may be wrong.
     """
     answered = {name: host for name, host in hosts.items() if host is not None}
     differing = frozenset(name for name, host in answered.items() if abs(host.offset.nearest) > TOLERATED)

@@ -28,15 +28,13 @@ DomainIdField = Annotated[DomainId, Meta(min_length=32, max_length=32)]
 Milliseconds = Annotated[int, Meta(ge=0, lt=2**53)]
 """Milliseconds since the Unix epoch."""
 MAX_READS: Final = 100_000
-"""Limit on the reads for one document; an item takes one to three. A domain with 10,000 sealing keys needs this
-many."""
+"""Limit on the reads to decode one document. An item takes one to three; 10,000 sealing keys reach the limit."""
 Document = TypeVar("Document", bound=msgspec.Struct)
 LIMIT: Final = 4 * 1024 * 1024
-"""Maximum size of a document in bytes."""
 
 
 class StrictCodec(Generic[T]):
-    """Encodes and decodes one type, or a union of tagged types."""
+    """MessagePack codec for one type or a union of tagged types. Accepts only the canonical encoding."""
 
     def __init__(self, kind: object, name: str, write: Callable[[T], bytes] = _encoder.encode) -> None:
         """``name`` appears in errors, such as "a proof"; ``write`` replaces the default encoder."""
@@ -54,15 +52,16 @@ class StrictCodec(Generic[T]):
             value = self._decoder.decode(encoded)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             raise FormatError(f"not {self._name}") from None
+        # Stops malleability: an attacker cannot append hidden fields, or give one value several digests.
         if self._write(value) != bytes(encoded):  # comparing a memoryview is 30 times slower
             raise FormatError(f"not the canonical form of {self._name}")
         return value
 
 
 def shortened(kind: type[msgspec.Struct], least: int) -> Callable[[Any], bytes]:
-    """Return an encoder that leaves out trailing fields with their defaults, but writes the first ``least`` ones.
+    """Return an encoder that omits trailing fields with default values, but always writes the first ``min_fields``.
 
-    So values that need no later addition to a format are as earlier versions read them.
+    Values that use no newer field therefore stay readable by earlier versions.
     """
     defaults = [field.default for field in msgspec.structs.fields(kind)]
 
@@ -111,15 +110,15 @@ class _Counted(BytesIO):
         """Return the next bytes; raises ValueError at the limit."""
         self._left -= 1
         if self._left < 0:
-            raise ValueError("too many parts")
+            raise ValueError("too many CBOR items")
         return super().read(size)
 
 
 def load_cbor(encoded: bytes, what: str, *, any_keys: bool = False) -> Any:  # noqa: ANN401, the caller converts it
-    """Decode a CBOR value; raises FormatError, which names ``what`` and contains no data.
+    """Decode a CBOR value; raises FormatError, which contains ``description`` but none of the data.
 
-    Map keys must be text or bytes unless ``any_keys`` is set. With other keys an attacker can force hash collisions,
-    and 4 MB take minutes, so callers that set it must limit the length.
+    Map keys must be strings or bytes unless ``any_keys`` is set. With other keys an attacker can force hash collisions
+    that make 4 MB take minutes, so callers that set it must limit the length.
     """
     source = BytesIO(encoded) if len(encoded) <= MAX_READS else _Counted(encoded)  # five times slower
     try:
@@ -132,6 +131,7 @@ def load_cbor(encoded: bytes, what: str, *, any_keys: bool = False) -> Any:  # n
         )
     except (cbor2.CBORError, ValueError, TypeError, RecursionError, OverflowError):
         raise FormatError(f"not {what}") from None
+    # Trailing bytes could smuggle data that another parser would interpret.
     if source.tell() != len(encoded):
         raise FormatError(f"more than {what}")
     return value
@@ -143,7 +143,7 @@ class DocumentCodec(Generic[Document]):
     def __init__(
         self, kind: type[Document], purpose: str, version: int, shorten: Callable[[list[Any]], None] = lambda _: None
     ) -> None:
-        """``shorten`` removes a later addition from the fields if it is empty, as documents from before lack it."""
+        """``shorten`` removes newer fields that are empty, because documents of earlier versions lack them."""
         self._kind = kind
         self._purpose = purpose
         self._version = version
@@ -157,6 +157,7 @@ class DocumentCodec(Generic[Document]):
 
     def decode(self, encoded: bytes) -> Document:
         """Decode a document; raises FormatError unless the bytes are its canonical encoding."""
+        # Bounds the memory and time that unauthenticated input can consume.
         if len(encoded) > LIMIT:
             raise FormatError(f"too long to be a {self._purpose}")
         loaded = load_cbor(encoded, f"a {self._purpose}")
@@ -166,6 +167,8 @@ class DocumentCodec(Generic[Document]):
             same = self.encode(value) == encoded
         except (cbor2.CBORError, msgspec.ValidationError, ValueError, TypeError, RecursionError, OverflowError):
             raise FormatError(f"not a {self._purpose}") from None
+        # Re-encoding also checks purpose and version, so a document signed for one purpose cannot be replayed as
+        # another. It also stops an attacker from giving one document two hashes.
         if not same:
             raise FormatError(f"not a {self._purpose} of version {self._version} in its one encoding")
         return value

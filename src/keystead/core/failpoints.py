@@ -1,6 +1,6 @@
 """Failpoints before and after every durable step, where tests kill or stop a process.
 
-Failpoints are inactive unless two environment variables are set (``keystead.bootstrap.serving``), which production
+Failpoints are inactive unless two environment variables are set (``bootstrap.runtime.process``), which production
 never does. The hook is global to the process, like a signal handler, so that no constructor has to pass it on.
 """
 
@@ -47,15 +47,15 @@ class Step(StrEnum):
     USAGE = "usage"
     """The coordinator stores a module's usage of its domain keys."""
     REGISTER = "register"
-    """A host stores its register of users, or of key stores, in the database that hosts share."""
+    """A host stores its identity store or key store registry in the shared database."""
     FORMAT_LEVEL = "format-level"
     """The coordinator raises the format level."""
     MODULE_FILE = "module-file"
     """A module replaces its sealed state file."""
     AUDIT = "audit"
-    """A module or the authentication service writes its audit trail, before it answers the request."""
+    """A module or the authentication service writes its audit trail, before it responds to the request."""
     AUDIT_REMOVAL = "audit-removal"
-    """A module removes an archived part of its audit trail."""
+    """A module deletes an archived audit file."""
     SLOT_PREPARATION = "slot-preparation"
     """A module prepares the next generation of its root slot."""
     SLOT_DESTRUCTION = "slot-destruction"
@@ -76,7 +76,7 @@ class Side(StrEnum):
 
 
 class Failpoint(msgspec.Struct, frozen=True):
-    """A place where a test can stop the process."""
+    """A point in the code at which a test can kill or stop the process."""
 
     side: Side
     step: Step
@@ -104,7 +104,7 @@ def durable(step: Step) -> Iterator[None]:
 
 
 def arm(reached: Callable[[Failpoint], None] | None) -> None:
-    """Call ``reached`` at every failpoint from now on; None disables failpoints."""
+    """Call ``hook`` at every failpoint from now on; None disables failpoints."""
     global _armed  # noqa: PLW0603 - global to the process, see above
     _armed = reached
 

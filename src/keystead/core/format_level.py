@@ -1,7 +1,7 @@
-"""The format level of an installation: the newest forms of records and documents that may be written.
+"""The format level of an installation: the newest formats of records and documents that may be written.
 
-A process refuses forms that came after its own version. So a new one is written only once every process that reads it
-has said so, and the operator has agreed (``spec/format-level.md``).
+A process rejects formats that are newer than its own version. A new format is therefore written only after every
+process that reads it has reported support, and the operator has agreed (``spec/format-level.md``).
 """
 
 from typing import Final
@@ -9,13 +9,13 @@ from typing import Final
 from keystead.errors import NeedsHigherLevel, NotReady
 
 OLDEST: Final = 1
-"""The forms of version 0.1.0, which knows no levels."""
+"""The formats of version 0.1.0, which predates format levels."""
 NEWEST: Final = 4
 """The newest level that this version reads."""
 VERSIONS: Final = {1: "0.1.0", 2: "0.2.0", 3: "0.3.0", 4: "0.4.0"}
-"""The version that brought each level."""
+"""The Keystead version that introduced each format level."""
 _FIRST_REVISIONS: Final = {2: "0007", 3: "0009", 4: "0010"}
-"""The first revision of the database that came with each later level."""
+"""The first database schema revision of each format level above the oldest."""
 
 
 def level_of_revision(revision: str) -> int:
@@ -24,26 +24,26 @@ def level_of_revision(revision: str) -> int:
 
 
 def first_revision(level: int) -> str:
-    """Return the first revision that came with a level above the oldest."""
+    """Return the first schema revision of a format level above the oldest."""
     return _FIRST_REVISIONS[level]
 
 
 def last_revision(level: int) -> str | None:
-    """Return the last revision before the next level; None for the newest level, whose revisions may go on."""
+    """Return the last schema revision of a format level; None for the newest level, which may get more."""
     following = _FIRST_REVISIONS.get(level + 1)
     return None if following is None else f"{int(following) - 1:04}"
 
 
 FRESH: Final = 12
-"""Random bytes in a connection's nonce, which also tells a module the level that its client reads."""
+"""The rest of a connection's nonce reports the newest format level that the client reads."""
 _MARK: Final = b"ksl"
 
 
 def nonce_with_level(fresh: bytes) -> bytes:
-    """Return the client's nonce for a connection, from FRESH random bytes.
+    """Return the client's nonce for a connection, given NONCE_RANDOM_BYTES random bytes.
 
-    As in TLS 1.3 (RFC 8446, section 4.1.3), the end of a nonce carries what the other side might not expect: version
-    0.1.0 takes any 16 bytes, and sends random ones.
+    As in TLS 1.3 (RFC 8446, section 4.1.3), the end of the nonce carries a signal that older peers ignore: version
+    0.1.0 accepts any 16 bytes, and sends random ones.
     """
     return fresh + _MARK + bytes((NEWEST,))
 
@@ -54,29 +54,29 @@ def level_in_nonce(nonce: bytes) -> int:
 
 
 class PermittedLevel:
-    """The format level that a security module may write, as coordinators tell it.
+    """The format level that a security module may write, as reported by coordinators.
 
-    It never goes down. A coordinator that lies can raise it early: then older modules refuse some records, and the way
-    back is closed, but no key is lost.
+    The level never decreases. A malicious coordinator can raise it early: older modules then reject some records and a
+    downgrade becomes impossible, but no key is lost.
     """
 
     def __init__(self) -> None:
         self._level: int | None = None
 
     def use(self, level: int) -> None:
-        """Permit the forms up to this level."""
+        """Permit the formats up to this level."""
         self._level = max(level, self._level or OLDEST)
 
     def allows(self, level: int) -> bool:
-        """Whether the level is permitted; only the oldest one is until a coordinator has told."""
+        """Whether the level is permitted. Until a coordinator has reported a level, only the oldest one is."""
         return level <= (self._level or OLDEST)
 
     def require(self, level: int) -> None:
-        """Raise NeedsHigherLevel unless the level is permitted, NotReady if no coordinator has told yet."""
+        """Raise NeedsHigherLevel unless the level is permitted, or NotReady if no coordinator has reported one yet."""
         if self._level is None:
             raise NotReady("no coordinator has told this module the format level yet")
         if not self.allows(level):
             raise NeedsHigherLevel(
-                "This needs a form of data that processes of an earlier version cannot read. "
+                "This needs a data format that processes of an earlier version cannot read. "
                 "Finish the upgrade of the service first: keystead upgrade finish"
             )

@@ -1,7 +1,8 @@
 """The change journal: a hash chain of every committed change of key records (``spec/journal.md``).
 
-A change is recorded exactly as it was written, so it holds only sealed records and what the database holds in clear.
-Hosts keep copies of the chain outside the database. A database that does not continue a copy has gone back in time.
+A change is recorded exactly as it was written, so it holds only sealed records and data that the database stores in
+plaintext anyway. Hosts keep copies of the chain outside the database. A database that does not continue a copy was
+rolled back.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

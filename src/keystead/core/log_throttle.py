@@ -6,9 +6,9 @@ from typing import Final
 import msgspec
 
 REPEAT_AFTER: Final = 600.0
-"""Seconds until a repeated event is logged again."""
+"""Time until a repeated event is logged again."""
 MAX_EVENTS: Final = 256
-"""Maximum number of events to remember. The oldest ones are forgotten first."""
+"""Maximum number of events to track. The oldest ones are evicted first."""
 
 
 class _Written(msgspec.Struct):
@@ -17,7 +17,7 @@ class _Written(msgspec.Struct):
 
 
 class LogThrottle:
-    """Remembers which events were logged, and when."""
+    """Tracks which events were logged, and when."""
 
     def __init__(self) -> None:
         self._events: dict[Hashable, _Written] = {}

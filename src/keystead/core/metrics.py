@@ -1,7 +1,7 @@
-"""The metrics of all processes: their names and meanings, and what counts them.
+"""The names and help texts of all services' metrics, and the counters behind them.
 
-Counting only changes numbers, so that requests hardly pay for it. The numbers become samples when somebody reads them.
-Labels are names that the program or its operator chose, never a customer's.
+Counting only increments numbers, so it adds almost nothing to a request. Samples are built when the metrics are read.
+Label values are chosen by the program or its operator, never by a customer.
 """
 
 from bisect import bisect_left
@@ -14,7 +14,7 @@ import msgspec
 Kind: TypeAlias = Literal["counter", "gauge", "histogram", "summary"]
 
 BOUNDS: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
-"""Upper bounds of a histogram's buckets in seconds. One more bucket has all longer durations."""
+"""Upper bounds of a histogram's buckets. One more bucket counts all longer durations."""
 
 
 class Sample(msgspec.Struct, frozen=True, array_like=True):
@@ -25,18 +25,18 @@ class Sample(msgspec.Struct, frozen=True, array_like=True):
     value: float
     """The sum of all durations, if it is a histogram or a summary."""
     counts: tuple[int, ...] = ()
-    """Number of durations in each bucket of a histogram, or of all in a summary."""
+    """Number of durations in each bucket of a histogram, or their total number in a summary."""
 
 
 ReadSamples: TypeAlias = Callable[[], Iterable[Sample]]
-"""Returns the current samples of a part of the process."""
+"""Returns the current samples of one component of the process."""
 
 
 class Metric(msgspec.Struct, frozen=True):
     """A metric that a process exports."""
 
     process: str
-    """Which processes have it."""
+    """The services that export the metric."""
     kind: Kind
     name: str
     meaning: str
@@ -59,12 +59,12 @@ def _metric(process: str, kind: Kind, name: str, meaning: str, *labels: str) -> 
 _every = partial(_metric, "every process")
 _front_end = partial(_metric, "front end")
 
-UP: Final = _metric("each process, at the exporter", "gauge", "keystead_up", "1 if the process answers, else 0")
-READY: Final = _every("gauge", "keystead_ready", "1 while the process can do its job, else 0")
-CPU: Final = _every("counter", "process_cpu_seconds_total", "Processor time")
+UP: Final = _metric("each process, at the exporter", "gauge", "keystead_up", "1 if the process responds, else 0")
+READY: Final = _every("gauge", "keystead_ready", "1 while the process is ready to serve, else 0")
+CPU: Final = _every("counter", "process_cpu_seconds_total", "CPU time used")
 MEMORY: Final = _every("gauge", "process_resident_memory_bytes", "Resident memory")
 FILES: Final = _every("gauge", "process_open_fds", "Open file descriptors")
-STARTED: Final = _every("gauge", "process_start_time_seconds", "Start of the process, since the Unix epoch")
+STARTED: Final = _every("gauge", "process_start_time_seconds", "Process start time, as Unix time")
 
 REQUESTS: Final = _front_end(
     "counter",
@@ -74,7 +74,7 @@ REQUESTS: Final = _front_end(
     "outcome",
 )
 REQUEST_ERRORS: Final = _front_end(
-    "counter", "keystead_request_errors_total", "Failed requests by the error that the client got", "error"
+    "counter", "keystead_request_errors_total", "Failed requests by the error code returned to the client", "error"
 )
 REQUEST_DURATION: Final = _front_end(
     "histogram",
@@ -82,52 +82,57 @@ REQUEST_DURATION: Final = _front_end(
     "Time from the last byte of a request to its response",
     "operation",
 )
-CONNECTIONS: Final = _front_end("gauge", "keystead_http_connections", "Open connections of clients")
+CONNECTIONS: Final = _front_end("gauge", "keystead_http_connections", "Open client connections")
 REJECTIONS: Final = _front_end(
-    "counter", "keystead_http_rejections_total", "Invalid HTTP requests, which end their connection", "reason"
+    "counter", "keystead_http_rejections_total", "Invalid HTTP requests, each of which closes its connection", "reason"
 )
 _TO = ("peer", "region")
 QUEUE: Final = _front_end(
-    "gauge", "keystead_queue_items", "Requests that wait to be sent to modules or to the authentication service", *_TO
+    "gauge", "keystead_queue_items", "Requests queued for security modules or the authentication service", *_TO
 )
 QUEUE_WAIT: Final = _front_end(
     "summary", "keystead_queue_wait_seconds", "Time that the first request of a batch waited to be sent", *_TO
 )
 BATCH_DURATION: Final = _front_end(
-    "summary", "keystead_batch_duration_seconds", "Time until a batch of requests was answered", *_TO
+    "summary", "keystead_batch_duration_seconds", "Time from sending a batch of requests to its response", *_TO
 )
-BATCH_ITEMS: Final = _front_end("counter", "keystead_batch_items_total", "Requests in answered batches", *_TO)
+BATCH_ITEMS: Final = _front_end("counter", "keystead_batch_items_total", "Requests in completed batches", *_TO)
 CERTIFICATE_EXPIRES: Final = _front_end(
     "gauge",
     "keystead_certificate_expiration_timestamp_seconds",
-    "When the first certificate of the chain for TLS expires, since the Unix epoch",
+    "Earliest expiry in the TLS certificate chain, as Unix time",
 )
 HOST_CLOCK_OFFSET: Final = _front_end(
-    "gauge", "keystead_host_clock_offset_seconds", "By how much another host's clock is ahead, at least", "host"
+    "gauge",
+    "keystead_host_clock_offset_seconds",
+    "Minimum time by which another host's clock is ahead of this host's",
+    "host",
 )
-HOST_READY: Final = _front_end("gauge", "keystead_host_ready", "1 if another host says that it can serve", "host")
+HOST_READY: Final = _front_end("gauge", "keystead_host_ready", "1 if another host reports that it is ready", "host")
 HOST_CERTIFICATE_EXPIRES: Final = _front_end(
     "gauge",
     "keystead_host_certificate_expiration_timestamp_seconds",
-    "When the certificate of another host expires, since the Unix epoch",
+    "Expiry of another host's TLS certificate, as Unix time",
     "host",
 )
 DATABASE_CLOCK_OFFSET: Final = _front_end(
-    "gauge", "keystead_database_clock_offset_seconds", "By how much the database's clock is ahead, at least"
+    "gauge",
+    "keystead_database_clock_offset_seconds",
+    "Minimum time by which the database's clock is ahead of this host's",
 )
 STANDBY_IN_USE: Final = _front_end(
-    "gauge", "keystead_database_standby_in_use", "1 while keys are read from a standby, because no primary answers"
+    "gauge", "keystead_database_standby_in_use", "1 while keys are read from a standby, because no primary responds"
 )
 _database = partial(_metric, "front end, coordinator")
 DATABASE_DURATION: Final = _database(
     "histogram",
     "keystead_database_duration_seconds",
-    "Duration of calls to the repository: fetch (quick queries), scan (long ones) or write",
+    "Duration of database calls by type: fetch (quick queries), scan (long queries) or write",
     "region",
     "call",
 )
 DATABASE_FAILURES: Final = _database(
-    "counter", "keystead_database_failures_total", "Calls that the repository did not answer", "region", "call"
+    "counter", "keystead_database_failures_total", "Database calls that failed or timed out", "region", "call"
 )
 MODULES: Final = _metric(
     "front end, authentication service",
@@ -139,8 +144,10 @@ MODULES: Final = _metric(
 
 _coordinator = partial(_metric, "coordinator")
 
-LEADS: Final = _coordinator("gauge", "keystead_coordinator_leads", "1 while it leads the coordinators of the domain")
-DOMAIN_VERSION: Final = _coordinator("gauge", "keystead_domain_version", "Domain version that every member has")
+LEADS: Final = _coordinator("gauge", "keystead_coordinator_leads", "1 while this coordinator is the leader")
+DOMAIN_VERSION: Final = _coordinator(
+    "gauge", "keystead_domain_version", "Domain version that every member has installed"
+)
 INSTALLATION_VERSION: Final = _coordinator(
     "gauge", "keystead_installation_version", "Domain version that is being installed, or 0"
 )
@@ -156,14 +163,16 @@ MEMBER_REACHABLE: Final = _coordinator(
 RECORDS_ALTERED: Final = _coordinator(
     "gauge",
     "keystead_records_altered",
-    "Requests that this member has refused since its start because a record had been altered",
+    "Requests that this member has rejected since it started because a key record was tampered with",
     "member",
 )
 
 
-DOMAIN_KEYS: Final = _coordinator("gauge", "keystead_domain_keys", "Domain keys: active or retired", "standing")
+DOMAIN_KEYS: Final = _coordinator(
+    "gauge", "keystead_domain_keys", "Number of domain keys by status: active or retired", "standing"
+)
 BACKUP_TAKEN: Final = _coordinator(
-    "gauge", "keystead_backup_timestamp_seconds", "When the last backup was taken; 0 if there is none"
+    "gauge", "keystead_backup_timestamp_seconds", "Time of the last backup, as Unix time; 0 if there is none"
 )
 BACKUP_RESTORABLE: Final = _coordinator(
     "gauge", "keystead_backup_restorable", "1 if there is a backup, and no domain key that it needs was dropped"
@@ -178,7 +187,7 @@ JOURNAL_FAILING: Final = _metric(
     "coordinator",
     "gauge",
     "keystead_journal_copy_failing",
-    "1 while this host cannot update its copy of the change journal, and so may not notice a loss",
+    "1 while this host cannot update its copy of the change journal, and so may not detect lost changes",
 )
 _continuous_backup = partial(_metric, "coordinator, with a continuous backup", "gauge")
 CONTINUOUS_BACKUP_LAG: Final = _continuous_backup(
@@ -189,15 +198,17 @@ CONTINUOUS_BACKUP_FAILING: Final = _continuous_backup(
 )
 CONTINUOUS_BACKUP_NEEDS_FULL: Final = _continuous_backup(
     "keystead_continuous_backup_needs_full_backup",
-    "1 while the last full backup of this host and the target together do not reach the present",
+    "1 while this host's last full backup plus the backup target cannot restore the current state",
 )
 CONTINUOUS_BACKUP_HOST_ROLLED_BACK: Final = _continuous_backup(
     "keystead_continuous_backup_host_rolled_back",
-    "1 if the target had newer users or domain documents than this host, until the next full backup",
+    "1 if the backup target had newer users or domain documents than this host; reset by the next full backup",
 )
-ROTATION_OPEN: Final = _coordinator("gauge", "keystead_rotation_open", "1 while a rotation is unfinished")
+ROTATION_OPEN: Final = _coordinator("gauge", "keystead_rotation_open", "1 while a domain key rotation is in progress")
 ROTATION_STUCK: Final = _coordinator(
-    "gauge", "keystead_rotation_stuck", "1 while a rotation cannot go on, for instance because a quorum has to sign"
+    "gauge",
+    "keystead_rotation_stuck",
+    "1 while a domain key rotation is blocked, for example because a quorum has to sign",
 )
 ROTATION_KEYS_LEFT: Final = _coordinator(
     "gauge", "keystead_rotation_remaining_keys", "Keys that a rotation still has to rewrap"
@@ -215,25 +226,25 @@ REGISTER_KEYS: Final = _metric(
     "authentication service",
     "gauge",
     "keystead_register_has_own_keys",
-    "1 if users, sessions and buckets are encrypted under keys that can be replaced, 0 for the one of version 0.2",
+    "1 if users, sessions and buckets are encrypted under rotatable keys; 0 if under the single key of version 0.2",
 )
 REGISTER_WENT_BACK: Final = _metric(
     "authentication service",
     "counter",
     "keystead_register_went_back_total",
-    "Times that the shared database had an older register of users than this host",
+    "Number of times that the shared database had an older identity store than this host",
 )
 REGISTER_LACKS_KEY: Final = _metric(
     "authentication service",
     "gauge",
     "keystead_register_lacks_key",
-    "1 while the shared database has newer users under a key that no host gives",
+    "1 while the shared database has a newer identity store whose key no other host provides",
 )
 IDENTITY_NAMES: Final = _metric(
     "identity service",
     "gauge",
     "keystead_identity_names",
-    "Public names for which it accepts signed requests; 0 if it accepts any",
+    "Number of public host names for which signed requests are accepted; 0 if any name is accepted",
 )
 
 _key_stores = partial(_metric, "key store service")
@@ -241,37 +252,41 @@ KEY_STORE_DURATION: Final = _key_stores(
     "histogram", "keystead_key_store_duration_seconds", "Duration of modules' requests to custom key stores", "task"
 )
 KEY_STORE_ERRORS: Final = _key_stores(
-    "counter", "keystead_key_store_errors_total", "Failed requests by the error that the client got", "task", "error"
+    "counter",
+    "keystead_key_store_errors_total",
+    "Failed key store requests by the error code returned",
+    "task",
+    "error",
 )
 
 _module = partial(_metric, "security module")
 MODULE_REQUESTS: Final = _module(
-    "counter", "keystead_module_requests_total", "Authentic requests, also repeated ones", "operation"
+    "counter", "keystead_module_requests_total", "Authenticated requests, including retries", "operation"
 )
 MODULE_REFUSALS: Final = _module(
     "counter",
     "keystead_module_refusals_total",
-    "Requests that were refused as forged, altered or outdated, by kind of refusal",
+    "Requests rejected as forged, tampered with or expired, by error type",
     "kind",
 )
 MODULE_CACHE: Final = _module(
     "gauge", "keystead_module_cache_bytes", "Memory for decrypted metadata records and compiled policies", "cache"
 )
-SECRET_MEMORY: Final = _module("gauge", "keystead_secret_memory_bytes", "Protected memory for keys in clear")
+SECRET_MEMORY: Final = _module("gauge", "keystead_secret_memory_bytes", "Protected memory for plaintext keys")
 _with_trail = partial(_metric, "security module, authentication service")
 TRAIL_SIZE: Final = _with_trail("gauge", "keystead_audit_trail_bytes", "Size of the audit trail on this disk")
 TRAIL_FREE: Final = _with_trail("gauge", "keystead_audit_trail_free_bytes", "Free space on the disk of the audit trail")
 TRAIL_SIGNED: Final = _module(
     "gauge",
     "keystead_audit_trail_signature_timestamp_seconds",
-    "When the audit trail was last signed to its end, since the Unix epoch",
+    "When the audit trail was last signed up to its end, as Unix time",
 )
 
 TRAIL_MISSING: Final = _metric(
     "archiver",
     "gauge",
     "keystead_audit_trail_missing_parts",
-    "Finished parts of audit trails that an archive or log collector does not have yet",
+    "Finished audit files that an archive or log collector does not have yet",
     "destination",
 )
 
@@ -279,14 +294,14 @@ EVENTS_BEHIND: Final = _metric(
     "event reader",
     "gauge",
     "keystead_events_behind_seconds",
-    "Time since the index last had everything that a module had written, of the module for which that is longest",
+    "Time since the event index was last up to date, for the module that lags most",
 )
 
 DATABASE_SERVER: Final = _metric(
     "database agent",
     "gauge",
     "keystead_database_server",
-    "1 for what each host's server is: primary, synchronous, standby, behind or away",
+    "1 for the current state of each host's database server: primary, synchronous, standby, behind or away",
     "host",
     "standing",
 )
@@ -295,36 +310,36 @@ DATABASE_PATRONI_SAFE: Final = _database_agent(
     "keystead_database_patroni_safe", "0 if a host's Patroni can lose keys in a failover, else 1", "host", "version"
 )
 DATABASE_DISK_FREE: Final = _database_agent(
-    "keystead_database_disk_free_bytes", "Free space on the disk of each host's server", "host"
+    "keystead_database_disk_free_bytes", "Free disk space of each host's database server", "host"
 )
 DATABASE_FORMER_COPIES: Final = _database_agent(
-    "keystead_database_former_copies", "Data directories that each host's server has set aside", "host"
+    "keystead_database_former_copies", "Old data directories that each host's database server has set aside", "host"
 )
 
 _link = partial(_metric, "link")
 HOST_CONNECTED: Final = _link(
-    "gauge", "keystead_host_connected", "1 while this host is joined with another one", "host"
+    "gauge", "keystead_host_connected", "1 while this host is connected to the other host", "host"
 )
-HOST_TIME: Final = _link("gauge", "keystead_host_time_seconds", "This host's clock, since the Unix epoch")
+HOST_TIME: Final = _link("gauge", "keystead_host_time_seconds", "This host's clock, as Unix time")
 
 
 class Batches:
-    """Counts the batches in which requests travel to another process. Owned by one event loop."""
+    """Counts the batches of requests sent to another process. Owned by one event loop."""
 
     __slots__ = ("answered", "duration", "items", "sent", "wait")
 
     def __init__(self) -> None:
-        """Start without any."""
+        """Start all counters at zero."""
         self.sent = self.answered = self.items = 0
         self.wait = self.duration = 0.0
 
     def count_sent(self, wait: float) -> None:
-        """Count a batch that is sent now; its first request waited for so many seconds."""
+        """Count a batch that is being sent, whose first request was queued for ``wait`` seconds."""
         self.sent += 1
         self.wait += wait
 
     def count_answered(self, items: int, duration: float) -> None:
-        """Count the answer to a batch."""
+        """Count a batch whose response has arrived."""
         self.answered += 1
         self.items += items
         self.duration += duration
@@ -343,7 +358,7 @@ class Durations:
     __slots__ = ("counts", "total")
 
     def __init__(self) -> None:
-        """Start without any."""
+        """Start with empty buckets."""
         self.counts = [0] * (len(BOUNDS) + 1)
         self.total = 0.0
 
@@ -353,6 +368,6 @@ class Durations:
         self.total += seconds
 
     def samples(self, metric: Metric, *labels: str) -> Iterator[Sample]:
-        """Return the sample of a histogram, once there is a duration."""
+        """Yield the histogram's sample, unless no duration was counted yet."""
         if any(self.counts):
             yield Sample(metric.name, labels, self.total, tuple(self.counts))

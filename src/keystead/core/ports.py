@@ -20,7 +20,7 @@ class Clock(Protocol):
         """Return seconds since an arbitrary moment. Never goes back."""
 
     def processor(self) -> float:
-        """Return the seconds for which this thread has had a processor."""
+        """Return the CPU time that this thread has used, in seconds."""
 
 
 class Randomness(Protocol):
@@ -62,7 +62,7 @@ class LogUsage(NamedTuple):
     changed: int
     """When that file was last written, in milliseconds since the Unix epoch."""
     size: int
-    """Of all files."""
+    """Total size of all files."""
     free: int
     """Free space on their disk."""
     disk: int
@@ -73,7 +73,7 @@ class LockedDisk(Disk, Protocol):
     """A disk that one process at a time may change."""
 
     def hold(self, *, patient: bool = False) -> None:
-        """Lock the disk, and wait for it if ``patient``; otherwise raises OperatorError if another process has it."""
+        """Lock the disk. If another process holds the lock, wait if ``wait`` is set, or else raise OperatorError."""
 
     def release(self) -> None:
         """Unlock the disk."""
@@ -96,9 +96,9 @@ class AppendOnlyLog(Protocol):
         """
 
     def go_on(self, number: int, end: int) -> None:
-        """Append to the newest file after this byte from now on, whoever began it.
+        """Append to the newest file at offset ``end`` from now on, even if another process created the file.
 
-        Only for processes that lock the files against each other.
+        Only for processes that share a lock on the files.
         """
 
     def append(self, content: bytes) -> None:

@@ -1,31 +1,33 @@
-"""Makes text that others wrote harmless for who reads it: a terminal, or a spreadsheet."""
+"""Escapes untrusted text so that it is safe to show in a terminal or open in a spreadsheet."""
 
 import re
 from typing import Final
 
 _UNIT: Final = 4
-"""Hexadecimal digits of a UTF-16 code unit."""
+"""For UTF-16, as in JSON escapes."""
 _FORMULA: Final = re.compile(r"""(^|[,;"'])(?=[=+@\-\uFF0B\uFF0D\uFF1D\uFF20])""")
-"""Where a spreadsheet begins a formula: at the start of a cell, or behind what it may take for the end of one. The
-last four are the full-width forms of these signs."""
+"""Matches where a spreadsheet would start a formula: at the start of a cell, or after a possible delimiter.
+
+The last four characters are the full-width forms of the formula signs.
+"""
 
 
 def printable(text: str) -> str:
-    r"""Return the text with all that is not printable escaped as in JSON, for example ESC as ``\u001b``.
+    r"""Escape all unprintable characters as in JSON, for example ESC as ``\u001b``.
 
-    That includes line breaks, characters that control a terminal, and invisible ones that change the direction of text.
-    A line of JSON keeps its meaning, since it has these characters only in strings.
+    That includes line breaks, terminal control characters, and invisible characters that change the text direction. A
+    line of JSON keeps its meaning, because it has these characters only inside strings.
     """
     return text if text.isprintable() else "".join(one if one.isprintable() else _escaped(one) for one in text)
 
 
 def printable_json(line: bytes) -> bytes:
-    """Return a line of JSON with the same meaning that is ``printable``."""
+    """Escape the unprintable characters in a line of JSON, without changing its meaning."""
     return printable(line.decode()).encode()
 
 
 def without_formulas(text: str) -> str:
-    """Return the text with an apostrophe before all that a spreadsheet would calculate, as OWASP recommends."""
+    """Insert an apostrophe before anything that a spreadsheet would evaluate, as OWASP recommends."""
     return _FORMULA.sub(r"\1'", text)
 
 

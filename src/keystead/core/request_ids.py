@@ -13,11 +13,9 @@ from keystead.core.ports import Randomness
 SIZE: Final = 16
 _AT_ONCE: Final = 256
 _FREE: Final = int("ffffffffffff0fff3fffffffffffffff" * _AT_ONCE, 16)
-"""Mask of the random bits."""
 _FIXED: Final = int("00000000000040008000000000000000" * _AT_ONCE, 16)
-"""Version and variant bits."""
 _GROUPS: Final = Struct("8s4s4s4s12s")
-"""Digits between hyphens."""
+"""Splits hexadecimal digits into the hyphen-separated groups of a UUID."""
 _EVENT: Final = "event"
 
 

@@ -1,1 +1,4 @@
-"""The processes of Keystead, one package each. They never import one another: they meet over ``core.protocols``."""
+"""The services of Keystead, one package each.
+
+They never import one another, and communicate only through ``core.protocols``.
+"""

@@ -1,7 +1,7 @@
-"""Keeps the uses of each account apart in a module's trail (``spec/audit-trail.md``, section 5).
+"""Separates the audit records of each account in a module's audit trail (``spec/audit-trail.md``, section 5).
 
-A use concerns the caller's account, and those that own its keys, if they have admitted it. The others learn as much
-of the caller as AWS CloudTrail tells them: not his name.
+A record belongs to the caller's account, and to each account whose key authorized the caller. As in AWS CloudTrail,
+those other accounts do not see the caller's name.
 """
 
 from collections.abc import Mapping, Sequence
@@ -17,47 +17,46 @@ from keystead.core.ports import Buffer
 from keystead.core.protocols.proof import VIA_SERVICE, encoded, standing_of
 
 LEVEL: Final = 3
-"""Format level from which on modules do so."""
+"""Lowest format level at which modules separate audit records by account."""
 _ACCOUNT: Final = 4
-"""Place of the account in an ARN."""
 _DENIED: Final = frozenset(
     {"AccessDeniedException", "LimitExceededException", "NotFoundException", "ThrottlingException"}
 )
-"""Errors that a request can get before policies have admitted the caller to a key."""
+"""Error codes that a request can get before policies have authorized the caller to use a key."""
 _ITEMS: Final = " (items "
-"""Follows each error code of a batch, before the numbers of the items that have it."""
+"""Separates each error code of a batch from the numbers of the items that failed with it."""
 _TOLD: Final = frozenset({"aws:sourceip", "aws:useragent", VIA_SERVICE})
-"""Condition keys that other accounts learn."""
+"""The caller's condition keys that other accounts may see."""
 PRINCIPAL_ID: Final = "aws:userid"
-"""Condition key that they always learn."""
+"""Other accounts always see this condition key."""
 _LONG: Final = 1024 * 1024
-"""Size in bytes above which an account's uses are split, so that they can be sent to whoever looks for them."""
+"""An account's records are split above this size, so that each piece fits into a lookup response."""
 _ENTRY: Final = 60
-"""About the size in bytes of an account in a list of all."""
+"""Approximate size of one account's entry in an AccountEnds block."""
 
 
 class AccountChains:
-    """Where a module's trail ends for each account."""
+    """Tracks the end of each account's hash chain in a module's audit trail."""
 
     def __init__(self, version: Literal[1, 2], ends: Mapping[str, AccountEnd], since: int = 0) -> None:
-        """Go on where the trail ended before; in parts of version 1 there is nothing to do.
+        """Continue from the given chain ends. Audit files of version 1 have no chains per account.
 
-        ``since`` is that of AccountEnds.
+        ``since`` has the same meaning as in AccountEnds.
         """
         self.version: Final = version
         self.since: Final = since
         self.ends = dict(ends)
         self._next: dict[str, AccountEnd] = {}
-        """What changes as soon as the last block is written."""
+        """Chain ends that take effect once the last built block is written."""
         self._unlisted = inf
-        """Bytes written since the last list of all ends; infinite before the first one."""
+        """Infinite until the first AccountEnds block is written."""
 
     def end(self, account: str) -> AccountEnd:
-        """Return where the trail ends for an account."""
+        """Return the end of an account's hash chain."""
         return self.ends.get(account, blocks.NO_USE)
 
     def block(self, frame: UseBlock) -> UseBlock | blocks.AccountBlock:
-        """Return the block for the uses of a frame."""
+        """Return the block that stores the audit records of a frame."""
         if self.version == 1:
             return frame
         written: list[bytes] = []
@@ -68,28 +67,29 @@ class AccountChains:
         return blocks.AccountBlock(tuple(written))
 
     def wrote(self, size: int) -> None:
-        """Take note that the last block is written, or another one, which has this size."""
+        """Record that a block of ``size`` bytes was written, and apply any pending chain ends."""
         self.ends |= self._next
         self._next = {}
         self._unlisted += size
 
     def due_list(self) -> blocks.AccountEnds | None:
-        """Return the list of all ends for the beginning of a part, unless the last one is good enough.
+        """Return the AccountEnds block for the start of an audit file, or None if the last one is recent enough.
 
-        If there are many accounts and short parts, lists in all of them would take more space than what happens.
+        With many accounts and short files, an AccountEnds block in every file would take more space than the records.
         """
         is_due = self.version > 1 and self._unlisted >= _ENTRY * len(self.ends)
         return blocks.AccountEnds(self.since, dict(self.ends)) if is_due else None
 
     def listed(self) -> None:
-        """Take note that this list is written."""
+        """Record that an AccountEnds block was written."""
         self._unlisted = 0
 
 
 def ends_after(first: Buffer) -> Mapping[str, AccountEnd]:
-    """Return where accounts end after the first part of a trail, which has version 1, as if it had version 2.
+    """Return each account's chain end after the first audit file, as if that version 1 file had version 2.
 
-    New installations begin with such a part: a module writes old forms until the coordinator has told it the level.
+    New installations start with such a file: a module writes the old format until the coordinator has sent it the
+    format level.
     """
     accounts, view = AccountChains(2, {}), memoryview(first)
     digest, end = blocks.FIRST_DIGEST, 0
@@ -102,7 +102,7 @@ def ends_after(first: Buffer) -> Mapping[str, AccountEnd]:
 
 
 def _encode(uses: AccountUses, written: list[bytes]) -> AccountEnd:
-    """Append an account's encoded uses to ``written``, in several pieces if they are long; return where they end."""
+    """Append an account's encoded records to ``written``, split if they are large; return the new chain end."""
     content, half = blocks.ACCOUNT_USES.encode(uses), len(uses.uses) // 2
     if len(content) > _LONG and half:
         end = _encode(replace(uses, uses=uses.uses[:half]), written)
@@ -123,7 +123,7 @@ def _caller_of(standing: bytes) -> str:
 
 @lru_cache(1024)
 def _without_name(standing: bytes) -> bytes:
-    """Return what other accounts learn of a caller: his account, the id of the principal, and where he was."""
+    """Reduce a caller's claims to those that other accounts may see: account, principal ID and request origin."""
     claims = standing_of(standing)
     own_id = claims.account if claims.attached is None else claims.attached.unique_id
     told = {name: value for name, value in claims.context.items() if name in _TOLD}
@@ -132,13 +132,15 @@ def _without_name(standing: bytes) -> bytes:
 
 
 def _by_account(frame: UseBlock) -> dict[str, UseBlock]:
-    """Return the uses of a frame for each account that they concern; nearly always that is one."""
+    """Group the audit records of a frame by the accounts that they belong to, which is nearly always one."""
     callers = list(map(_caller_of, frame.standings))
     accounts = {*callers, *map(_owner_of, frame.keys)}
     if len(accounts) == 1:
         return {callers[0]: frame}
     found: dict[str, list[Use]] = {}
     for use in frame.uses:
+        # Only owners whose key authorized the caller get the record. Otherwise a caller could write into any account's
+        # events, or discover keys, by naming ARNs.
         owners = [_owner_of(frame.keys[place]) for place in use.keys[: _admitted(use)]]
         for account in dict.fromkeys((callers[use.standing], *owners)):
             found.setdefault(account, []).append(use)
@@ -146,9 +148,9 @@ def _by_account(frame: UseBlock) -> dict[str, UseBlock]:
 
 
 def _admitted(use: Use) -> int:
-    """Return how many keys of a use, from the first on, have surely admitted the caller.
+    """Return how many of a record's leading keys are known to have authorized the caller.
 
-    The first key is judged first. A request that failed may have ended before any other one was asked.
+    The first key is authorized first, so a failed request may have ended before any other key was evaluated.
     """
     failures = [failure.partition(_ITEMS) for failure in use.code.split("; ")]
     failed_items = sum([numbers.count(",") + 1 for _, _, numbers in failures if numbers])
@@ -158,22 +160,22 @@ def _admitted(use: Use) -> int:
 
 
 def keys_told(use: Use, keys: Sequence[str], caller: str) -> tuple[str, ...]:
-    """Return those of the keys of a use that accounts learn of: the caller's own, and those that admitted him.
+    """Return the keys of a record that accounts may see: the caller's own, and those that authorized the caller.
 
-    Of others he must not learn that they exist, whose they are, or which alias they have.
+    Showing other keys would reveal that they exist, who owns them, or which alias they have.
     """
     admitted = _admitted(use)
     return tuple([arn for place, arn in enumerate(keys) if place < admitted or _owner_of(arn) == caller])
 
 
 def _told(frame: UseBlock, account: str) -> UseBlock:
-    """Return the uses as this account learns of them."""
+    """Return the records with the callers from all other accounts anonymized."""
     standings = [one if _caller_of(one) == account else _without_name(one) for one in frame.standings]
     return replace(frame, standings=tuple(standings))
 
 
 def with_uses(frame: UseBlock | AccountUses, uses: Sequence[Use]) -> UseBlock:
-    """Return a block with some uses of another one, and with nothing about the others."""
+    """Return a block with only the given records, and only the claims and keys that they refer to."""
     standings = list(dict.fromkeys([use.standing for use in uses]))
     keys = list(dict.fromkeys([place for use in uses for place in use.keys]))
     return UseBlock(

@@ -1,7 +1,7 @@
-"""Messages between a module and who reads its audit trail, and when a part may leave the module's disk.
+"""Messages between a module and the readers of its audit trail, and the retention rule for audit files.
 
-``spec/audit-archive.md`` specifies both. Every message is one MessagePack array that starts with its kind. The archiver
-reads finished parts, and an event reader what the module has written by now.
+``spec/audit-archive.md`` specifies both. Every message is one MessagePack array that starts with its type. The archiver
+reads finished audit files (*parts*); an event reader also reads the file that is still being written.
 """
 
 from typing import Annotated, Final, Literal, TypeAlias
@@ -15,29 +15,28 @@ from keystead.errors import REFUSALS, Refusal
 from keystead.primitives.openssh import OperatorKey, OperatorPublic, verify_sshsig
 
 CHUNK: Final = 256 * 1024
-"""Limit in bytes for the content in one answer. Reading more at once would delay customers' requests."""
+"""Limit for the content of one response. Reading more at once would delay customers' requests."""
 NAMESPACE: Final = "keystead.archived.v1"
 _DAY: Final = 86_400_000
 _SHORT: Final = 0.15
-"""Share of a disk below which free space counts as short."""
 
 Number = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
 
 
 class ReadTrail(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Asks which parts are finished; answered by TrailStatus."""
+    """Request for the range of finished audit files. The response is TrailStatus."""
 
 
 class ReadPart(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """Requests a piece of a finished part; answered by PartContent."""
+    """Request for a chunk of a finished audit file. The response is PartContent."""
 
     part: Number
     start: Number
-    """Offset of the piece."""
+    """Byte offset of the chunk."""
 
 
 class RemovePart(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Requests that the module removes its oldest part; answered by PartRemoved."""
+    """Request to delete the module's oldest audit file. The response is PartRemoved."""
 
     acknowledgement: bytes
     signature: bytes
@@ -45,63 +44,63 @@ class RemovePart(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class ReadWritten(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """Requests a piece of any part, as far as it is written; answered by WrittenContent."""
+    """Request for a chunk of any audit file, finished or not. The response is LivePartContent."""
 
     part: Number
     start: Number
-    """Offset of the piece."""
+    """Byte offset of the chunk."""
 
 
 class ReadAccountEnd(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Asks where the trail ends for an account; answered by AccountEndStated."""
+    """Request for the end of an account's hash chain. The response is AccountEndResponse."""
 
     account: str
 
 
 class TrailStatus(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """The finished parts of a trail."""
+    """The range of finished audit files in an audit trail."""
 
     module: Bytes16
     """The id of the module, or of the authentication service's operator."""
     first: Number
-    """The first part on the disk; 0 if there is none."""
+    """Number of the oldest audit file on disk; 0 if there is none."""
     last: Number
-    """The last finished part."""
+    """Number of the last finished audit file."""
     due: bool
-    """Whether the first part may be removed once it is archived."""
+    """Whether the oldest audit file may be deleted once it is archived."""
 
 
 class PartContent(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """A piece of a part."""
+    """A chunk of a finished audit file."""
 
     content: Annotated[bytes, msgspec.Meta(max_length=CHUNK)]
-    """Empty at the end of the part."""
+    """Empty at the end of the file."""
 
 
 class PartRemoved(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """The part is removed durably."""
+    """Confirms that the audit file was durably deleted."""
 
 
 class WrittenContent(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """A piece of a part, and which parts there are."""
+    """A chunk of an audit file, and the range of files on the module's disk."""
 
     module: ModuleIdField
     first: Number
-    """The first part on the module's disk; 0 if there is none."""
+    """Number of the oldest audit file on the module's disk; 0 if there is none."""
     newest: Number
-    """The part that was written last."""
+    """Number of the audit file that was written last."""
     content: Annotated[bytes, msgspec.Meta(max_length=CHUNK)]
-    """Empty at the end of what is written, and if the part is not on the disk."""
+    """Empty at the end of the written data, or if the file is not on disk."""
 
 
 class AccountEndStated(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """The module's signed statement."""
+    """The module's signed statement of where an account's hash chain ends."""
 
     statement: bytes
 
 
 class TrailRefused(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """Nothing was changed. ``number`` identifies the refusal."""
+    """The request was rejected and changed nothing. ``number`` identifies the Refusal subclass."""
 
     number: int
     detail: str
@@ -118,50 +117,51 @@ ANSWERS: Final[StrictCodec[Answer]] = StrictCodec(Answer, "an answer about an au
 
 
 class Acknowledgement(msgspec.Struct, frozen=True, array_like=True):
-    """The archiver's statement that every archive has a part."""
+    """The archiver's statement that every archive has stored an audit file."""
 
     format: Literal[1]
     module: Bytes16
     part: Number
     digest: Bytes32
-    """Digest of the part's last block, which determines the content of this part and of all before."""
+    """Digest of the file's last block, which commits to the content of this file and all earlier ones."""
 
 
 ACKNOWLEDGEMENTS: Final[StrictCodec[Acknowledgement]] = StrictCodec(Acknowledgement, "an acknowledgement of an archive")
 
 
 def sign_acknowledgement(acknowledgement: Acknowledgement, key: OperatorKey) -> RemovePart:
-    """Return the request to remove an archived part."""
+    """Return the signed request to delete an archived audit file."""
     encoded = ACKNOWLEDGEMENTS.encode(acknowledgement)
     return RemovePart(encoded, key.sign(NAMESPACE, encoded))
 
 
 def verify_acknowledgement(request: RemovePart, archiver: OperatorPublic) -> Acknowledgement:
     """Return the acknowledgement in a request; raises SignatureError, FormatError."""
+    # Without this signature, anyone who reaches the socket could delete audit files that were never archived.
     verify_sshsig(archiver, NAMESPACE, request.acknowledgement, request.signature)
     return ACKNOWLEDGEMENTS.decode(request.acknowledgement)
 
 
 class Retention(msgspec.Struct, frozen=True):
-    """How long archived parts stay on the module's disk."""
+    """How long archived audit files stay on the module's disk."""
 
     days: int
     share: float
-    """Share of the space that the trail takes and that is free, above which archived parts are removed earlier."""
+    """Archived files are deleted early once the trail exceeds this fraction of its own size plus free space."""
 
     def is_over(self, usage: LogUsage, now: int) -> bool:
-        """Return whether the oldest part may be removed once it is archived."""
+        """Return whether the oldest audit file may be deleted once it is archived."""
         is_old = now - usage.changed > self.days * _DAY
         return is_old or usage.size > self.share * (usage.size + usage.free)
 
 
 def is_short(free: int, disk: int) -> bool:
-    """Return whether an operator should make room on a disk."""
+    """Return whether a disk has so little free space that an operator should act."""
     return free < _SHORT * disk
 
 
 def continues(part: Buffer, archived: TrailReader) -> bool:
-    """Return whether a part follows the last one that was read, or is the same; raises FormatError."""
+    """Return whether an audit file follows or equals the last archived one; raises FormatError."""
     header = read_header(part)
     if header.part == archived.part + 1:
         return (header.previous, header.uses) == (archived.digest, archived.uses)
@@ -169,7 +169,7 @@ def continues(part: Buffer, archived: TrailReader) -> bool:
 
 
 def read_part(part: Buffer) -> TrailReader:
-    """Return the reader of a single part at its end; raises FormatError, SignatureError."""
+    """Verify a single audit file and return the reader at its end; raises FormatError, SignatureError."""
     reader = TrailReader()
     for _ in reader.read(part):
         pass

@@ -1,11 +1,12 @@
-"""The format of audit trails: parts that consist of chained blocks (``spec/audit-trail.md``).
+"""The format of audit trails: audit files (*parts*) that consist of hash-chained blocks (``spec/audit-trail.md``).
 
-A block is its length, its content, a MAC by which the module recognizes its own blocks, and a digest: the SHA-256 of
-the previous digest, content and MAC. Any change, omission or insertion breaks all following digests, and the module
-regularly signs the newest one. Zeros may follow the last block, because space is allocated in advance.
+A block consists of its length, its content, a MAC by which the module recognizes its own blocks, and a digest: the
+SHA-256 of the previous digest, the content and the MAC. Any change, omission or insertion breaks all following digests,
+and the module regularly signs the newest one. Zeros may follow the last block, because space is preallocated.
 
-In parts of version 2, the uses of a frame stand apart for each account that they concern, and name the ones before. So
-whoever has one account's uses can verify that none is missing, without those of others.
+In files of version 2, the audit records (*uses*) of a frame are grouped by account, and each group contains the digest
+of the account's previous group. Anyone who has one account's records can therefore verify that none is missing, without
+seeing those of other accounts.
 """
 
 from collections.abc import Mapping
@@ -21,12 +22,12 @@ from keystead.primitives.openssh import OperatorPublic
 from keystead.primitives.signatures import IdentityPublic
 
 FIRST_DIGEST: Final = bytes(32)
-"""The digest before the first block of each part, whose content has the last digest of the previous part."""
+"""The digest before the first block of each audit file. That block links to the previous file in its content."""
 LENGTH: Final = 4
-"""Size of the length prefix, a big-endian number."""
+"""The length prefix is a big-endian integer."""
 TAG: Final = 32
 DIGEST: Final = 32
-"""Follows the MAC."""
+"""The digest follows the MAC."""
 _CONDITION_KEYS: Final = (
     "aws:sourceip",
     "aws:useragent",
@@ -37,25 +38,24 @@ _CONDITION_KEYS: Final = (
     SESSION_ORIGIN,
     VIA_SERVICE,
 )
-"""Condition keys that audit trails record."""
 
 Place = Annotated[int, Meta(ge=0)]
 
 
 class PartHeader(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """The first block of a part. A module begins a new part when it starts and when a part is full."""
+    """The first block of a module's audit file. A module starts a new file at startup and when one is full."""
 
     version: Literal[1, 2]
-    """Version 2 has the uses of each account apart, and needs format level 3."""
+    """Version 2 groups audit records by account, and requires format level 3."""
     ed25519: Bytes32
-    """With ``mldsa65`` the module's public keys, from which its id derives."""
+    """This and ``mldsa65`` are the module's public keys, from which its ID is derived."""
     mldsa65: Annotated[bytes, Meta(min_length=1952, max_length=1952)]
     part: Annotated[int, Meta(ge=1)]
-    """Number of this part."""
+    """Number of this audit file."""
     uses: Place
-    """Number of uses in all previous parts."""
+    """Number of audit records in all previous files."""
     previous: Bytes32
-    """Digest of the previous part's last block; FIRST_DIGEST if there is none."""
+    """Digest of the previous file's last block; FIRST_DIGEST if there is none."""
 
     @property
     def identity(self) -> IdentityPublic:
@@ -64,7 +64,7 @@ class PartHeader(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class ServiceHeader(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """The first block of a part that an authentication service wrote, or a command in its place."""
+    """The first block of an audit file of the authentication service, which commands may also write."""
 
     version: Literal[1]
     ed25519: Bytes32
@@ -80,19 +80,19 @@ Header: TypeAlias = PartHeader | ServiceHeader
 def begun_by(
     public: IdentityPublic | OperatorPublic, part: int, uses: int, previous: bytes, version: Literal[1, 2] = 1
 ) -> Header:
-    """Return the first block of a part whose author has these public keys; only modules write version 2."""
+    """Return the first block of an audit file for the author with these public keys; only modules write version 2."""
     if isinstance(public, OperatorPublic):
         return ServiceHeader(1, public.ed25519, part, uses, previous)
     return PartHeader(version, public.ed25519, public.mldsa65, part, uses, previous)
 
 
 class Use(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One authentic request and its outcome."""
+    """One authenticated request and its outcome."""
 
     id: Bytes16
     """The proof's id. As a UUID it is the request id in the response."""
     standing: Place
-    """Index of the block's entry for caller and operation."""
+    """Index of the block's claims that name the caller and the operation."""
     keys: tuple[Place, ...]
     """Indexes of the requested or created keys."""
     contexts: tuple[Mapping[str, str], ...]
@@ -102,72 +102,72 @@ class Use(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class UseBlock(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
-    """The requests of one frame, written before the module responds. Parts of version 2 have AccountBlocks instead."""
+    """The audit records of one frame, written before the module responds. Version 2 uses AccountBlock instead."""
 
     time: int
     """Milliseconds since the Unix epoch."""
     standings: tuple[bytes, ...]
-    """Distinct results of ``recorded_claims``."""
+    """The distinct claims of the records, from ``encode_audited_claims``."""
     keys: tuple[str, ...]
     """Distinct ARNs."""
     uses: tuple[Use, ...]
 
 
 class SignatureBlock(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """The author's signature of everything before."""
+    """The author's signature over all preceding blocks."""
 
     signature: bytes
-    """Ed25519 and, of a module, ML-DSA-65, over the previous digest."""
+    """Signs the previous digest with Ed25519; modules also sign it with ML-DSA-65."""
 
 
 class AccountEnd(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Where a trail, or what was read of it, ends for one account."""
+    """The end of one account's hash chain, in a whole audit trail or in the portion that was read."""
 
     uses: Place
-    """Number of the account's last use, counted from the first one in this trail."""
+    """Sequence number of the account's last audit record in this audit trail."""
     digest: Bytes32
-    """``account_digest`` of the AccountUses with that use; FIRST_DIGEST if there is none."""
+    """Digest of the AccountRecords that contain this record; FIRST_DIGEST if there is none."""
 
 
 NO_USE: Final = AccountEnd(0, FIRST_DIGEST)
 
 
 class AccountEnds(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Where the parts before end for each account. It follows the header of some parts of version 2."""
+    """Each account's chain end in the preceding audit files. Follows the header in some files of version 2."""
 
     since: Annotated[int, Meta(ge=0)]
-    """Uses before this time do not count, because they are in parts of version 1; 0 if all count."""
+    """Records before this time are in files of version 1, and so in no account's chain; 0 if there are none."""
     ends: Mapping[str, AccountEnd]
 
 
 class AccountUses(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The requests of one frame that concern one account, otherwise like UseBlock."""
+    """The audit records of one frame that belong to one account. Other fields are as in RecordBlock."""
 
     time: int
     account: str
     before: AccountEnd
-    """Where the trail ended for this account."""
+    """The end of the account's hash chain before these records."""
     standings: tuple[bytes, ...]
     keys: tuple[str, ...]
     uses: tuple[Use, ...]
 
     @property
     def last(self) -> int:
-        """Number of the account's last use in here."""
+        """The account's sequence number of the last of these records."""
         return self.before.uses + len(self.uses)
 
 
 class AccountBlock(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False):
-    """The requests of one frame, for each account that they concern."""
+    """The audit records of one frame, grouped by account."""
 
     accounts: tuple[bytes, ...]
-    """Encoded AccountUses."""
+    """Encoded AccountRecords."""
 
 
 Block = Header | UseBlock | SignatureBlock | AccountEnds | AccountBlock
 _codec: Final[StrictCodec[Block]] = StrictCodec(Block, "a block of an audit trail")
 ENDS: Final = _codec.encode(AccountEnds(0, {}))[:-2]
-"""How the content of a block with ends begins."""
+"""The first bytes of every encoded AccountEnds block."""
 ACCOUNT_USES: Final[StrictCodec[AccountUses]] = StrictCodec(AccountUses, "an account's uses")
 
 
@@ -203,20 +203,23 @@ def read_block(
 ) -> tuple[Block, bytes, int] | None:
     """Return the block at ``start``, its digest and its end; None unless a complete block follows ``previous``.
 
-    Raises FormatError for a linked block of an unknown format, and SignatureError if ``own`` is given and the MAC is
-    wrong.
+    Raises FormatError for a correctly chained block of an unknown format, and SignatureError if ``mac`` is given and
+    the block's MAC is wrong.
     """
     begins = start + LENGTH
     ends = begins + int.from_bytes(part[start:begins], "big")
     content, tag = bytes(part[begins:ends]), part[ends : ends + TAG]
     digest = bytes(part[ends + TAG : ends + TAG + DIGEST])
+    # A block that was edited, inserted, reordered or only partly written does not continue the hash chain.
     if sha256(b"".join((previous, content, tag))) != digest:
         return None
+    # Anyone can recompute digests. The MAC stops an attacker with disk access from appending forged blocks that the
+    # module would sign after a restart.
     if own is not None:
         own.verify(bytes(tag), previous, content)
     return _codec.decode(content), digest, ends + TAG + DIGEST
 
 
 def account_digest(encoded: bytes) -> bytes:
-    """Return the digest of encoded AccountUses. They name those before, so it determines all uses of the account."""
+    """Return the digest of encoded AccountRecords, which commits to all earlier records of the account too."""
     return sha256(encoded)

@@ -1,7 +1,7 @@
-"""Makes one page of what the readers of several hosts answered about an account's events.
+"""Verifies the responses of several hosts' event readers, and merges them into one page of an account's events.
 
-Readers are not trusted to show everything. A module states where its trail ends for an account, and an account's uses
-name those before, so that missing events are noticed: unless the query has an attribute, or an end in the past.
+Event readers are not trusted to return everything. A module signs the end of each account's hash chain, so missing
+events are detected, unless the query filters by an attribute or ends in the past.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -25,7 +25,7 @@ from keystead.errors import FormatError, TrailBroken
 from keystead.identifiers import ModuleId
 
 FRESH: Final = 60_000
-"""Milliseconds for which a module's statement counts as present."""
+"""How long a module's signed statement counts as current."""
 
 
 class FoundEvents(msgspec.Struct, gc=False):
@@ -33,24 +33,24 @@ class FoundEvents(msgspec.Struct, gc=False):
 
     module: ModuleId
     entries: list[tuple[AuditEntry, bytes]]
-    """The newest, oldest first, each with the digest of the uses that it is among. Those that are shown are taken away.
+    """The newest events, oldest first, each with the digest of its AccountRecords. Paging removes them.
 
-    One more than a page can have is enough to know where the next page goes on.
+    One more than fits on a page is enough to know where the next page starts.
     """
     rest: AccountEnd
-    """Where the trail goes on behind them."""
+    """The end of the account's hash chain before these events."""
     has_more: bool
-    """Whether there are events behind them."""
+    """Whether there are older events."""
     until: int
-    """Up to when all events are known, in milliseconds since the Unix epoch; 0 if unknown."""
+    """Time up to which all events are known, in milliseconds since the Unix epoch; 0 if unknown."""
     is_present: bool
-    """Whether the module itself said so just now."""
+    """Whether a recent signed statement of the module confirms ``until``."""
     since: int
-    """Since when they are known; 0 if all are that the query wants."""
+    """Time since which events are known; 0 if that covers the whole query."""
 
     @property
     def place(self) -> TrailPlace:
-        """Where the next page goes on."""
+        """The position at which the next page starts."""
         if self.entries:
             entry, digest = self.entries[-1]
             return TrailPlace(self.module, AccountEnd(entry.account_number, digest))
@@ -60,11 +60,10 @@ class FoundEvents(msgspec.Struct, gc=False):
 def verified_events(
     answer: TrailEvents, query: EventQuery, end: AccountEnd | None, ed25519: bytes | None, now: int, *, is_first: bool
 ) -> FoundEvents:
-    """Verify what a reader answered about a module.
+    """Verify an event reader's response about one module; raises Refusal if events are missing or altered.
 
-    ``end`` is where the page before ended, None if it had nothing of this module; ``ed25519`` the module's key, None if
-    it is no member any more; ``is_first`` tells that this is the first page. Raises Refusal if events are missing or
-    changed.
+    ``end`` is where the previous page ended, or None if it had no events of this module. ``ed25519`` is the module's
+    public key, or None if it is no longer a member. ``is_first`` is true for the first page.
     """
     said = _stated(answer, query, ed25519) if answer.statement and ed25519 is not None else None
     if said is not None and is_first and query.end == FOREVER:
@@ -95,7 +94,7 @@ def verified_events(
 
 
 def _newest(module: ModuleId, used: AccountUses, last: int) -> list[AuditEntry]:
-    """Return the newest uses up to the one with the number ``last``, newest first: one more than a page can have."""
+    """Return up to one page plus one of the records up to sequence number ``last``, newest first."""
     end = min(len(used.uses), last - used.before.uses)
     start = max(end - MOST_EVENTS - 1, 0)
     before = replace(used.before, uses=used.before.uses + start)
@@ -106,9 +105,10 @@ def _newest(module: ModuleId, used: AccountUses, last: int) -> list[AuditEntry]:
 
 
 def _stated(answer: TrailEvents, query: EventQuery, ed25519: bytes) -> AccountStatement:
-    """Return what the module says of its trail; raises Refusal."""
+    """Verify and return the module's signed statement about its audit trail; raises Refusal."""
     statement = STATEMENTS.decode(answer.statement)
     STATEMENTS.verify(ed25519, answer.statement)
+    # Stops a reader from hiding events behind a genuine statement about another module or an idle account.
     if (statement.module, statement.account) != (answer.module, query.account):
         raise TrailBroken("the reader shows a statement about something else")
     return statement
@@ -116,13 +116,14 @@ def _stated(answer: TrailEvents, query: EventQuery, ed25519: bytes) -> AccountSt
 
 def _decoded(encoded: bytes, query: EventQuery) -> AccountUses:
     used = ACCOUNT_USES.decode(encoded)
+    # A faulty or malicious reader must not leak one account's events to another.
     if used.account != query.account:
         raise FormatError("the reader shows events of another account")
     return used
 
 
 def _require_order(last: int, uses: Iterable[AccountUses]) -> None:
-    """Raise TrailBroken unless uses go back from the one with the number ``last``. Otherwise pages might never end."""
+    """Raise TrailBroken unless sequence numbers descend from ``last``. Otherwise paging might never end."""
     for used in uses:
         if used.last > last or not used.uses:
             raise TrailBroken("the reader shows events again")
@@ -132,20 +133,25 @@ def _require_order(last: int, uses: Iterable[AccountUses]) -> None:
 def _require_all(
     answer: TrailEvents, start: int, rest: AccountEnd | None, uses: Sequence[AccountUses], digests: Sequence[bytes]
 ) -> None:
-    """Raise TrailBroken unless these are all uses up to ``rest``; if that is None, newer ones may be missing."""
+    """Raise TrailBroken unless the records form an unbroken chain up to ``expected_end``.
+
+    If ``expected_end`` is None, newer records may be missing.
+    """
     for used, digest in zip(uses, digests, strict=True):
+        # Stops a reader from omitting, altering or inventing events inside the chain.
         if rest is not None and digest != rest.digest:
             raise TrailBroken("the reader left out or changed events")
         rest = used.before
+    # Stops a reader from silently cutting off the old end of the chain.
     has_first = rest is None or rest.uses == 0 or (uses and uses[-1].time < start)
     if not (has_first or answer.has_more or answer.since):
         raise TrailBroken("the reader left out the oldest events")
 
 
 def best(found: Iterable[FoundEvents]) -> list[FoundEvents]:
-    """Return the events of each module once: of what several readers show, that for which the module vouches.
+    """Return one result for each module, preferring one that the module's current statement confirms.
 
-    So a reader cannot invent events of modules on other hosts, unless these are away.
+    An event reader therefore cannot invent events for a module on another host, unless that module is unreachable.
     """
     trails: dict[ModuleId, FoundEvents] = {}
     for one in found:
@@ -156,9 +162,9 @@ def best(found: Iterable[FoundEvents]) -> list[FoundEvents]:
 
 
 def take_newest(trails: Iterable[FoundEvents], limit: int) -> list[AuditEntry]:
-    """Take the newest events of all modules away, and return them, newest first.
+    """Remove the newest events of all modules from ``trails`` and return them, newest first.
 
-    There are fewer than ``limit`` if the next one may be among those that a reader has not shown yet.
+    Returns fewer than ``limit`` if the next event may be one that a reader has not sent yet.
     """
     trails, taken = list(trails), list[AuditEntry]()
     while len(taken) < limit and not any(trail.has_more and not trail.entries for trail in trails):
@@ -171,7 +177,7 @@ def take_newest(trails: Iterable[FoundEvents], limit: int) -> list[AuditEntry]:
 
 
 def away(trails: Iterable[FoundEvents], members: Mapping[ModuleId, bytes]) -> dict[ModuleId, int]:
-    """Return the modules of which events may be missing, and up to when those are known; 0 if none are."""
+    """Map each module whose events may be incomplete to the time up to which they are known, or to 0."""
     found = {trail.module: trail for trail in trails}
     return {
         module: found[module].until if module in found else 0

@@ -1,4 +1,4 @@
-"""Uses as AWS CloudTrail events, with the same member names. Omits what audit trails do not record."""
+"""Converts audit records to AWS CloudTrail events with the same field names. Omits unrecorded fields."""
 
 from collections.abc import Mapping
 from datetime import UTC, datetime
@@ -18,7 +18,7 @@ from keystead.core.protocols.proof import SESSION_ORIGIN, VIA_SERVICE, StandingC
 from keystead.core.request_ids import event_id, format_request_id
 
 _VERSION: Final = "1.11"
-"""CloudTrail's event version with these members."""
+"""The CloudTrail event version that has these fields."""
 SOURCE: Final = "kms.amazonaws.com"
 KEY: Final = "AWS::KMS::Key"
 _TYPES: Final = {
@@ -27,7 +27,7 @@ _TYPES: Final = {
     "root": "AWS::Organizations::Account",
     "user": "AWS::IAM::User",
 }
-"""Types of identities by the word in their ARNs."""
+"""CloudTrail resource types of identities, by the resource type in their ARNs."""
 _SOURCES: Final = {"": SOURCE, "iam": "iam.amazonaws.com", "sts": "sts.amazonaws.com", HOST: HOST}
 """Event sources by the prefix of the operation."""
 _CONTEXTS: Final = ("sourceEncryptionContext", "destinationEncryptionContext")
@@ -35,7 +35,7 @@ _CONTEXTS: Final = ("sourceEncryptionContext", "destinationEncryptionContext")
 
 
 class Issuer(msgspec.Struct, frozen=True, rename="camel"):
-    """The role of a session."""
+    """The IAM role that issued a session."""
 
     principal_id: str
     arn: str
@@ -52,7 +52,7 @@ class Attributes(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class WebIdFederationData(msgspec.Struct, frozen=True, rename="camel"):
-    """The identity provider whose token led to the session, and the subject of that token."""
+    """The identity provider whose token was exchanged for the session, and the subject of that token."""
 
     federated_provider: str
     attributes: Mapping[str, str]
@@ -68,7 +68,7 @@ class SessionContext(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class UserIdentity(msgspec.Struct, frozen=True, rename="camel"):
-    """The caller."""
+    """The caller, as CloudTrail's ``userIdentity`` element."""
 
     type: str
     principal_id: str
@@ -89,22 +89,22 @@ class Resource(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class Provenance(msgspec.Struct, frozen=True, rename="camel"):
-    """Position of the use in the audit trails, for which CloudTrail has no member."""
+    """The position of the record in the audit trails, for which CloudTrail has no field."""
 
     module: str
     """The id of the module, or of the authentication service's operator."""
     number: int | UnsetType = UNSET
-    """Among all uses in the trail. Customers do not get it: it would tell them how much others do."""
+    """Sequence number in the whole audit trail. Hidden from customers: it reveals other accounts' activity."""
     account_number: int | UnsetType = UNSET
-    """Among those of the account."""
+    """Sequence number among the account's records."""
     identities: Mapping[str, Mapping[str, str]] | UnsetType = UNSET
-    """What became of identities, by ARN."""
+    """Details of the affected identities, by ARN."""
     session_origin: str | UnsetType = UNSET
     """Who logged in first: ``issuer|subject`` of a token, or the unique id of a user or role."""
 
 
 class AuditEvent(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """One use."""
+    """One audit record in the format of a CloudTrail event."""
 
     event_version: str = _VERSION
     user_identity: UserIdentity
@@ -128,10 +128,10 @@ class AuditEvent(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
 
 def event_of(entry: AuditEntry) -> AuditEvent:
-    """Convert a use to an event."""
+    """Convert an audit entry to a CloudTrail event."""
     standing, use = entry.standing, entry.use
     service, _, name = standing.action.rpartition(":")
-    if service not in _SOURCES:  # whoever makes proofs can name anything, and modules write down what they refuse
+    if service not in _SOURCES:  # a proof can name any action, and modules also record rejected requests
         service, name = "", standing.action
     operation = OPERATIONS.get(standing.action)
     resources = tuple([_resource(arn) for arn in entry.keys if arn != REGISTER])
@@ -169,7 +169,7 @@ def _resource(arn: str) -> Resource:
 
 
 def event_line(entry: AuditEntry) -> str:
-    """Return a use as one line of JSON, without characters that could control a terminal."""
+    """Return an audit entry as one line of JSON, without characters that could control a terminal."""
     return printable(msgspec.json.encode(event_of(entry)).decode())
 
 
@@ -202,7 +202,7 @@ def _identity(standing: StandingClaims) -> UserIdentity:
 
 
 def _session(standing: StandingClaims, issuer: Issuer | UnsetType = UNSET) -> SessionContext | UnsetType:
-    """Return the session; UNSET if a long-term access key was used."""
+    """Return the session context; UNSET if a long-term access key was used."""
     issued = standing.context.get("aws:tokenissuetime")
     if issued is None:
         return UNSET

@@ -1,6 +1,6 @@
-"""What audit trails say of identities: who made a session or changed the register (``spec/audit-trail.md``).
+"""Audit events about identities: who created a session or changed the identity store (``spec/audit-trail.md``).
 
-Never a secret, a token or the text of a policy.
+They never contain a secret, a token or the text of a policy.
 """
 
 from collections.abc import Mapping, Sequence
@@ -13,29 +13,32 @@ from keystead.core.protocols.proof import StandingClaims
 from keystead.identifiers import OperatorId
 
 REGISTER: Final = "register"
-"""Stands for the whole register of identities, beside ARNs."""
+"""Used in place of an ARN for the identity store as a whole."""
 HOST: Final = "keystead"
-"""Prefix of what happens on the host itself, as ``iam`` is that of requests to AWS IAM."""
+"""Prefix of actions performed on the host itself, like ``iam`` for AWS IAM requests."""
 HOST_USER: Final = "host:"
-"""Begins the name of a user of the host, who has no ARN."""
+"""Prefix of the name of an operating system user, who has no ARN."""
 Concerned: TypeAlias = Mapping[str, Mapping[str, str]]
-"""What was made, changed or used, by ARN or ``REGISTER``, each with details."""
+"""Details of each created, changed or used resource, by ARN or ``IDENTITY_STORE_RESOURCE``."""
 
 
 class Act(msgspec.Struct, frozen=True):
-    """What somebody did with identities, or tried to."""
+    """A successful or failed operation on identities."""
 
     id: bytes
     """The request id; a random one for a command."""
     standing: StandingClaims
-    """Who, from where, and what. The action has a prefix, such as ``iam:CreateUser``, unlike those on keys."""
+    """The caller, origin and action. Unlike KMS actions, the action has a prefix, as in ``iam:CreateUser``."""
     concerned: Concerned = {}
     code: str = ""
     """The error code; empty if it succeeded."""
 
 
 def act_of_host(request_id: bytes, user: str, name: str, service: OperatorId) -> Act:
-    """Return an act of a user of the host, without a request; ``service`` is the operator that signs the trail."""
+    """Return the audit event for a command that an operating system user ran on the host.
+
+    ``service`` is the operator that signs the audit trail.
+    """
     return Act(request_id, StandingClaims(f"{HOST_USER}{user}", "", "", f"{HOST}:{name}", service, {}))
 
 
@@ -45,7 +48,7 @@ def is_about_identities(standing: StandingClaims) -> bool:
 
 
 def acts_block(acts: Sequence[Act], now: int) -> UseBlock:
-    """Return the block for these acts."""
+    """Return the audit trail block that records these events."""
     names: dict[str, int] = {}
     uses = [
         Use(

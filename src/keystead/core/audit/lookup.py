@@ -18,14 +18,17 @@ def user_name(arn: str) -> str:
 
 
 def attributes(entry: AuditEntry) -> set[tuple[str, str]]:
-    """Return everything by which an event can be found. A session is found by its name, and by that of its role."""
+    """Return the (attribute, value) pairs by which LookupEvents finds an event.
+
+    A session is found both by its own name and by the name of its role.
+    """
     standing = entry.standing
     operation = OPERATIONS.get(standing.action)
     found = {
         ("EventId", event_id(entry.use.id)),
         ("EventName", standing.action),
         ("EventSource", SOURCE),
-        ("Username", user_name(standing.principal)),  # empty if it is somebody of another account
+        ("Username", user_name(standing.principal)),  # empty for a caller from another account
     }
     if operation is not None:
         found.add(("ReadOnly", "false" if operation.mutates else "true"))
@@ -37,7 +40,7 @@ def attributes(entry: AuditEntry) -> set[tuple[str, str]]:
 
 
 def matching(module: ModuleId, uses: AccountUses, query: EventQuery) -> Iterator[AccountUses]:
-    """Return each use that has the attribute of a query, apart, with nothing about the others.
+    """Yield each record that matches the query's attribute on its own, without data of the other records.
 
     Raises FormatError.
     """

@@ -18,31 +18,31 @@ from keystead.primitives.openssh import FILE_KEY, OperatorPublic
 from keystead.primitives.signatures import verify, verify_ed25519
 
 Author: TypeAlias = ModuleId | OperatorId
-"""Who writes a trail: a module, or an authentication service."""
+"""The writer of an audit trail: a module or an authentication service."""
 _END_OF_TIME: Final = 253_402_300_800_000
 """The year 10000, which ``datetime`` does not support."""
 _SECTOR: Final = 512
-"""Bytes that a disk writes atomically."""
+"""The unit that a disk writes atomically."""
 
 
 class AuditEntry(msgspec.Struct, frozen=True, gc=False):
-    """One use, with the claims and keys from its block."""
+    """One audit record, with its claims and keys resolved from its block."""
 
     number: int
-    """Its position in the module's trail, from 1; 0 if that is unknown."""
+    """Sequence number in the module's audit trail, from 1; 0 if unknown."""
     time: int
-    """Milliseconds since the Unix epoch, before the response."""
+    """When the record was written, before the response, in milliseconds since the Unix epoch."""
     module: Author
     standing: StandingClaims
     keys: tuple[str, ...]
     """ARNs of the requested or created keys."""
     use: blocks.Use
     account_number: int = 0
-    """Its position among the uses of its account, from 1; 0 in parts of version 1."""
+    """Sequence number among the account's records, from 1; 0 in audit files of version 1."""
 
 
 def entries_in(author: Author, used: blocks.UseBlock | blocks.AccountUses) -> Iterator[AuditEntry]:
-    """Return the uses in a block, without their positions in the whole trail; FormatError for an invalid index."""
+    """Yield the entries of a block, without trail-wide sequence numbers; raises FormatError for an invalid index."""
     if not 0 <= used.time < _END_OF_TIME:
         raise FormatError("a block of an audit trail was written at no time")
     standings = [standing_of(standing) for standing in used.standings]
@@ -57,53 +57,53 @@ def entries_in(author: Author, used: blocks.UseBlock | blocks.AccountUses) -> It
 
 
 class TrailReader:
-    """Reads the parts of one module's trail in order, from any part on: earlier ones may be archived."""
+    """Reads and verifies the files of one audit trail in order. May start at any file, since old ones get archived."""
 
     def __init__(self, sought: Collection[bytes] = (), own: Mac | None = None) -> None:
-        """Take digests to look for.
+        """Create a reader that reports in ``found`` which of the digests in ``sought`` it encounters.
 
-        A module that reads its own trail passes its MAC key, to reject blocks that it did not write.
+        A module that reads its own audit trail passes its MAC key, to reject blocks that it did not write.
         """
         self.module: Author | None = None
         self.part = 0
-        """Number of the last part that was read; 0 before the first."""
+        """Number of the last audit file that was read; 0 before the first."""
         self.uses = 0
-        """Number of uses in the module's whole trail so far."""
+        """Number of records in the whole audit trail so far."""
         self.signed = 0
-        """Number of uses covered by a signature."""
+        """Number of records that a signature covers."""
         self.digest = blocks.FIRST_DIGEST
         """Digest of the last complete block."""
         self.end = 0
-        """End of that block in its part."""
+        """Offset of the end of that block in its file."""
         self.rest = 0
-        """Bytes after that block that are not a complete block."""
+        """Number of bytes after that block, which do not form a complete block."""
         self.is_torn = False
         """Whether a crash while writing one block explains those bytes."""
         self.accounts: dict[str, blocks.AccountEnd] = {}
-        """Where the trail ends for each account that was read of."""
+        """The chain end of each account seen so far."""
         self.since = 0
-        """Since when that is known; 0 if from the first use on."""
+        """Time at which the accounts' chains start; 0 if they start with the first record."""
         self.time = 0
-        """Time of the last use."""
+        """Time of the last record."""
         self.has_ends = False
-        """Whether that is all accounts."""
+        """Whether ``accounts`` covers every account in the audit trail."""
         self.version: Literal[1, 2] = 1
-        """Version of the last part."""
+        """Format version of the last audit file."""
         self.found: set[bytes] = set()
-        """The digests that were looked for and found."""
+        """The sought digests that occurred in the audit trail."""
         self._sought = frozenset(sought)
         self._own = own
 
     def read(self, part: Buffer) -> Iterator[AuditEntry]:
-        """Return the uses in the next part.
+        """Verify the next audit file and yield its entries.
 
-        A part ends with its last complete block. Incomplete data after it is either a write interrupted by a crash, or
-        was changed; the next part shows whether blocks are missing.
+        A file ends with its last complete block. Incomplete data after it is either a write that a crash interrupted,
+        or tampering; the next file shows whether blocks are missing.
 
         Raises:
-            TrailBroken: this part does not follow the previous one.
+            TrailBroken: this file does not follow the previous one.
             SignatureError: a signature or MAC is not the module's.
-            FormatError: the part is malformed or of another version.
+            FormatError: the file is malformed or has an unknown version.
         """
         begun, digest, end = _read_first_block(part, self._own)
         self._begin_part(begun)
@@ -111,7 +111,7 @@ class TrailReader:
         yield from self.read_on(part)
 
     def read_on(self, part: Buffer) -> Iterator[AuditEntry]:
-        """Return uses added to the current part since it was read; raises as ``read`` does."""
+        """Yield the entries appended to the current file since it was read; raises as ``read`` does."""
         view = memoryview(part)
         header = read_header(part)
         author = author_of(header)
@@ -138,14 +138,18 @@ class TrailReader:
             self.found.add(digest)
 
     def _begin_part(self, begun: blocks.Header) -> None:
-        """Begin the next part; raises TrailBroken if it does not follow the previous one."""
+        """Start the next audit file; raises TrailBroken if it does not follow the previous one."""
         module = author_of(begun)
+        # Detects a file that was replaced by one signed with another key.
         if self.module not in (None, module):
             raise TrailBroken("the part is of another module's audit trail")
+        # Detects deleted or reordered files.
         if self.part and begun.part != self.part + 1:
             raise TrailBroken(f"part {begun.part} follows part {self.part}: others are missing")
+        # Detects a previous file that was truncated or rewritten.
         if self.part and (begun.previous, begun.uses) != (self.digest, self.uses):
             raise TrailBroken(f"part {begun.part} does not go on where part {self.part} ends: something was changed")
+        # A crash tears one block at most. Anything longer is an edit that hides the blocks after it.
         if self.rest and not self.is_torn:
             raise TrailBroken(f"part {self.part} ends with more than an unfinished block: something was changed")
         self.module, self.version, self.part, self.uses = module, begun.version, begun.part, begun.uses
@@ -153,12 +157,13 @@ class TrailReader:
             self._look_at(begun.previous)
 
     def _uses_in(self, block: blocks.Block, header: blocks.Header, author: Author) -> Iterator[AuditEntry]:
-        """Return the uses in a block, if it has any; FormatError unless it belongs there."""
+        """Yield the entries of a block, if any; raises FormatError if the block is not valid at this position."""
         is_by_account = header.version > 1
         match block:
             case blocks.PartHeader() | blocks.ServiceHeader():
                 raise FormatError("a part of an audit trail begins once")
             case blocks.SignatureBlock():
+                # Anyone can recompute the hash chain after an edit, but only the author can sign its digest.
                 _verify(header, self.digest, block.signature)
                 self.signed = self.uses
             case blocks.UseBlock() if not is_by_account:
@@ -172,9 +177,13 @@ class TrailReader:
                 raise FormatError("a part of an audit trail has a block of another version")
 
     def _account(self, author: Author, encoded: bytes) -> Iterator[AuditEntry]:
-        """Return the uses of an account's callers; the others are in the trail for theirs, too."""
+        """Yield the entries of the account's own callers.
+
+        Other callers' entries are also stored under their accounts.
+        """
         used = blocks.ACCOUNT_USES.decode(encoded)
         before = self.accounts.get(used.account, blocks.NO_USE if self.has_ends else used.before)
+        # A gap in an account's chain would hide events from that account's lookups.
         if used.before != before:
             raise FormatError("an audit trail does not continue the uses of an account")
         yield from self._counted(entry for entry in entries_in(author, used) if entry.standing.account == used.account)
@@ -187,35 +196,35 @@ class TrailReader:
             yield replace(entry, number=self.uses)
 
     def _take_ends(self, block: blocks.AccountEnds) -> None:
-        """Take over where accounts end; FormatError if what was read before says otherwise."""
+        """Adopt the accounts' chain ends; raises FormatError if they contradict the blocks read so far."""
         if self.has_ends and (self.accounts, self.since) != (block.ends, block.since):
             raise FormatError("an audit trail does not say where the uses of its accounts end")
         self.accounts, self.has_ends, self.since = dict(block.ends), True, block.since
 
 
 def read_header(part: Buffer) -> blocks.Header:
-    """Return the first block of a part; raises FormatError."""
+    """Return the first block of an audit file; raises FormatError."""
     return _read_first_block(part)[0]
 
 
 def begins_with_ends(beginning: Buffer) -> bool:
-    """Return whether a part does not rely on earlier ones for where accounts end, from its first 4 KiB.
+    """Return whether an audit file can be read without the accounts' chain ends from earlier files.
 
-    Raises FormatError.
+    Needs only the first 4 KiB of the file. Raises FormatError.
     """
     header, _, end = _read_first_block(beginning)
     return header.version == 1 or bytes(beginning[end + blocks.LENGTH :]).startswith(blocks.ENDS)
 
 
 def author_of(header: blocks.Header) -> Author:
-    """Return the id of the module, or of the authentication service's operator, that began a part."""
+    """Return the ID of the module, or of the authentication service's operator, that started an audit file."""
     if isinstance(header, blocks.ServiceHeader):
         return operator_id(OperatorPublic(kind=FILE_KEY, ed25519=header.ed25519))
     return module_id(header.identity)
 
 
 def _verify(header: blocks.Header, digest: bytes, signature: bytes) -> None:
-    """Raise SignatureError unless the author of a part has signed this digest."""
+    """Raise SignatureError unless the author of an audit file has signed this digest."""
     if isinstance(header, blocks.ServiceHeader):
         verify_ed25519(header.ed25519, Label.AUDIT_TRAIL, digest, signature)
     else:
@@ -223,7 +232,7 @@ def _verify(header: blocks.Header, digest: bytes, signature: bytes) -> None:
 
 
 def _read_first_block(part: Buffer, own: Mac | None = None) -> tuple[blocks.Header, bytes, int]:
-    """Return the first block of a part, its digest, and where it ends; raises FormatError, SignatureError."""
+    """Return the header of an audit file, its digest and its end offset; raises FormatError, SignatureError."""
     found = blocks.read_block(memoryview(part), 0, blocks.FIRST_DIGEST, own)
     if found is None or not isinstance(found[0], blocks.Header):
         raise FormatError("not a part of an audit trail")
@@ -231,7 +240,7 @@ def _read_first_block(part: Buffer, own: Mac | None = None) -> tuple[blocks.Head
 
 
 class AuditFilter(msgspec.Struct, frozen=True, kw_only=True):
-    """Criteria for uses. Empty and None match everything."""
+    """Criteria for selecting audit entries. Empty values and None match everything."""
 
     key: str = ""
     """Id or ARN of one of the keys."""

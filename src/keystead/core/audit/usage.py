@@ -1,4 +1,4 @@
-"""Counts the uses in audit trails: by hour, account, key, operation, and the service that acted for the caller."""
+"""Counts audit records by hour, account, key, operation, and the service that acted for the caller."""
 
 import re
 from collections.abc import Iterable
@@ -12,39 +12,38 @@ from keystead.core.protocols.aws_json.extension import BATCHES
 from keystead.core.protocols.proof import VIA_SERVICE
 
 HOUR: Final = 3_600_000
-"""In milliseconds."""
 _NUMBER: Final = re.compile(r"\b\d+\b")
-"""The number of an item that failed, in the code of a batch."""
+"""Matches the number of a failed item in the error code of a batch."""
 
 
 class UsageGroup(msgspec.Struct, frozen=True, order=True, gc=False):
-    """What is counted together."""
+    """The dimensions by which key usage is grouped."""
 
     hour: int
-    """Its beginning, in milliseconds since the Unix epoch."""
+    """Start of the hour, in milliseconds since the Unix epoch."""
     account: str
     """The caller's account."""
     key: str
-    """ARN; empty for operations on no key."""
+    """The key's ARN; empty for operations without a key."""
     service: str
     """The service that acted for the caller, such as ``s3.us-east-1.amazonaws.com``; empty if there was none."""
     operation: str
 
 
 class Counts(msgspec.Struct, gc=False):
-    """How often."""
+    """The numbers of all and of failed operations in a usage group."""
 
     uses: int = 0
-    """Requests, and items of batches."""
+    """Number of requests; each item of a batch counts as one."""
     failed: int = 0
-    """Those that failed."""
+    """How many of them failed."""
 
 
 def counted(entries: Iterable[AuditEntry]) -> dict[UsageGroup, Counts]:
-    """Return the counts of these uses of keys.
+    """Count the key operations among these audit entries.
 
-    Each use is in the trail of one module, once, and is there before its caller has an answer. So the counts are exact
-    whatever has crashed, and the same whenever they are made.
+    Each request is recorded once, by one module, before the caller gets a response. The counts are therefore exact even
+    after crashes, and do not depend on when they are computed.
     """
     found: dict[UsageGroup, Counts] = {}
     for entry in entries:

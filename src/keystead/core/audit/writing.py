@@ -1,7 +1,7 @@
 """Writes an audit trail (``spec/audit-trail.md``).
 
-Nothing is answered before its record is durable. Blocks are chained and signed, so later changes are detected; a
-removed end of the trail is not, unless somebody has a copy.
+No response is sent before its audit record is durable. Blocks are chained and signed, so later changes are detected.
+Truncation of the audit trail is detected only by comparing it with a copy.
 """
 
 from typing import Final, Protocol
@@ -18,11 +18,11 @@ from keystead.primitives.openssh import OperatorKey, OperatorPublic
 from keystead.primitives.signatures import IdentityPublic
 
 PART: Final = 8 * 1024 * 1024
-"""Size in bytes at which a new part begins. A module reads the last part at its start, in a quarter of a second."""
+"""Size at which a new audit file starts. A module reads the last file at startup, in a quarter of a second."""
 SHARED_PART: Final = 1024 * 1024
-"""The same for a trail that commands write too: each of them reads the last part."""
+"""The lower limit for an audit trail that commands also write, because each command reads the last file."""
 _HEADER: Final = 4096
-"""Bytes at the beginning of a part that contain its header, and where the next block begins."""
+"""Enough of an audit file to cover its header and the start of the next block."""
 
 
 class TrailSigner(Protocol):
@@ -36,11 +36,11 @@ class TrailSigner(Protocol):
         """Return a MAC that only this process can verify."""
 
     def sign(self, label: Label, message: bytes) -> bytes:
-        """Return the signature."""
+        """Sign a message under a label."""
 
 
 class ServiceSigner(TrailSigner):
-    """An authentication service, which signs with its operator key."""
+    """Signs the audit trail of an authentication service with the service's operator key."""
 
     def __init__(self, key: OperatorKey) -> None:
         """Use the key of the service."""
@@ -61,33 +61,32 @@ class ServiceSigner(TrailSigner):
 
 
 class AuditTrail:
-    """The trail since the process started. Owned by the event loop, or by whoever holds its lock."""
+    """Appends to a process's audit trail. Use it only on the event loop, or while holding its lock."""
 
     def __init__(self, log: AppendOnlyLog, signer: TrailSigner, permitted: PermittedLevel | None = None) -> None:
-        """Continue the trail on disk; raises OperatorError if it is damaged or belongs to somebody else.
+        """Continue the audit trail on disk; raises OperatorError if it is damaged or belongs to another process.
 
-        ``permitted`` says which forms a module may write; by default those of the oldest level.
+        ``permitted`` is the format level that a module may write; the default is the oldest level.
         """
         self._log = log
         self._signer = signer
         self._permitted = permitted or PermittedLevel()
         self._accounts = accounts.AccountChains(1, {})
         self._needed = 0
-        """Number of the first part that is read at the next start."""
+        """Number of the first audit file that is read at the next startup."""
         self._own = signer.mac(Label.AUDIT_TRAIL_TAG)
         self.author: Final = author_of(blocks.begun_by(signer.public, 1, 0, blocks.FIRST_DIGEST))
         self._size = 0
-        """Size of the current part in bytes; 0 if the next block begins another one."""
+        """Size of the current audit file in bytes; 0 if the next block starts a new file."""
         self._first_use = 0
-        """Time of the first use in the current part; 0 before it."""
+        """Time of the first record in the current audit file; 0 if it has none yet."""
         self._last_use = 0
-        """Time of the last use of all."""
         self._has_failed = False
-        """Whether the last write failed. Then a new part must be begun before the next write."""
+        """Whether the last write failed, in which case the next write must start a new file."""
         self._go_on()
 
     def _go_on(self) -> None:
-        """Continue after the last part on disk, in another one."""
+        """Read the end of the audit trail from disk. The next block starts a new file."""
         end, self._needed = _end(self._log, self.author, self._own)
         self._accounts = accounts.AccountChains(end.version, end.accounts, end.since)
         self._last_use = end.time
@@ -97,11 +96,11 @@ class AuditTrail:
 
     @property
     def end(self) -> tuple[int, bytes]:
-        """The number of all uses so far, and the digest of the last block."""
+        """The total number of records so far, and the digest of the last block."""
         return self._uses, self._digest
 
     def record(self, used: blocks.UseBlock) -> None:
-        """Append the uses of a frame, durably. Raises NotWrittenDown if the disk is full or broken."""
+        """Durably append the records of a frame. Raises NotWrittenDown if the disk is full or broken."""
         self._keep_apart()
         if self._size >= PART:
             self._finish()
@@ -113,7 +112,7 @@ class AuditTrail:
         self._is_signed = False
 
     def _keep_apart(self) -> None:
-        """Keep the uses of each account apart from now on, if that is permitted; raises NotWrittenDown."""
+        """Switch to one hash chain per account if the format level permits it; raises NotWrittenDown."""
         if self._accounts.version == 1 and self._permitted.allows(accounts.LEVEL):
             self._finish()
             if self._part == 1:
@@ -122,9 +121,9 @@ class AuditTrail:
                 self._accounts = accounts.AccountChains(2, {}, self._last_use + 1 if self._uses else 0)
 
     def end_of(self, account: str) -> blocks.AccountEnd:
-        """Return where a module's trail ends for an account.
+        """Return the end of an account's hash chain in a module's audit trail.
 
-        Raises NeedsHigherLevel or NotReady as long as it does not keep accounts apart, and NotWrittenDown.
+        Raises NeedsHigherLevel or NotReady while records are not yet separated by account, and NotWrittenDown.
         """
         self._keep_apart()
         if self._accounts.version == 1:
@@ -133,11 +132,11 @@ class AuditTrail:
 
     @property
     def accounts_since(self) -> int:
-        """Since when the uses of accounts are kept apart; 0 if from the first one on."""
+        """Time since which records are separated by account; 0 if they always were."""
         return self._accounts.since
 
     def sign(self) -> None:
-        """Sign the chain up to here, unless that is done; raises NotWrittenDown."""
+        """Sign the hash chain up to the last block, unless it is already signed; raises NotWrittenDown."""
         if self._is_signed:
             return
         self._open()
@@ -150,44 +149,49 @@ class AuditTrail:
             self._begin()
 
     def finish_older(self, moment: int) -> None:
-        """End the current part if its first use is older than this moment; raises NotWrittenDown."""
+        """Finish the current audit file if its first record is older than ``moment``; raises NotWrittenDown."""
         if self._size and self._first_use < moment:
             self._finish()
 
     @property
     def finished(self) -> int:
-        """Number of the last part that does not change any more; 0 if there is none."""
+        """Number of the last audit file that will no longer change; 0 if there is none."""
         return self._part - 1 if self._size else self._part
 
     def is_needed(self, part: int) -> bool:
-        """Return whether a part is needed to continue after a restart."""
+        """Return whether an audit file is needed to resume after a restart."""
         return part >= self._needed
 
     def usage(self) -> LogUsage:
-        """Return the oldest part, and the disk space that is used and free."""
+        """Return the oldest audit file, and the used and free disk space."""
         return self._log.usage()
 
     def read(self, part: int, start: int, size: int) -> bytes:
-        """Return a piece of a finished part; raises PartUnavailable, OSError."""
+        """Return a chunk of a finished audit file; raises PartUnavailable, OSError."""
         if part > self.finished:
             raise errors.PartUnavailable(f"part {part} of the audit trail is not finished")
         return self._log.read(part, start, size)
 
     @property
     def newest(self) -> int:
-        """Number of the newest part; 0 if there is none."""
+        """Number of the newest audit file; 0 if there is none."""
         return self._part
 
     def read_written(self, part: int, start: int, size: int) -> bytes:
-        """Return a piece of a part that may still grow; raises OSError."""
+        """Return a chunk of an audit file that may still grow; raises OSError."""
         if part == self._part and self._size:
             size = min(size, max(self._size - start, 0))
         return self._log.read(part, start, size)
 
     def remove(self, part: int, digest: bytes) -> None:
-        """Remove the oldest part, which must end with this digest; raises NotArchived, NotWrittenDown, OSError."""
+        """Delete the oldest audit file, which must end with this digest.
+
+        Raises NotArchived, NotWrittenDown, OSError.
+        """
+        # Even the archiver cannot cut a hole into the audit trail, or delete a file that a restart needs.
         if part != self.usage().oldest or self.is_needed(part):
             raise errors.NotArchived(f"part {part} is not the oldest part of the audit trail, or is needed")
+        # If the archived copy is truncated or altered, deleting the original would destroy evidence.
         if read_header(self._log.read(part + 1, 0, _HEADER)).previous != digest:
             raise errors.NotArchived(f"part {part} of the audit trail differs from the archived one")
         with durable(Step.AUDIT_REMOVAL):
@@ -227,25 +231,25 @@ class AuditTrail:
 
 
 class SharedTrail(AuditTrail):
-    """A trail that several processes write. Whoever does so holds their lock, and calls ``follow`` first."""
+    """An audit trail that several processes write. A writer must hold their shared lock and call ``catch_up`` first."""
 
     def _go_on(self) -> None:
-        """Read nothing yet: others may be writing."""
+        """Start empty without reading the disk, because other processes may be writing."""
         self._part, self._uses, self._digest, self._is_signed, self._size = 0, 0, blocks.FIRST_DIGEST, True, 0
 
     @property
     def finished(self) -> int:
-        """Number of the part before the newest, to which another process may write."""
+        """Number of the second newest audit file, because another process may still write to the newest."""
         return max(self._log.newest() - 1, 0)
 
     def is_needed(self, part: int) -> bool:
-        """Return whether a part is the newest."""
+        """Return whether an audit file is the newest one."""
         return part >= self._log.newest()
 
     def finish_older(self, moment: int) -> None:
-        """Begin another part if the first use of the current one is older than this moment.
+        """Start a new audit file if the first record of the current one is older than ``moment``.
 
-        Raises NotWrittenDown, and what ``follow`` raises.
+        Raises NotWrittenDown, and the errors of ``catch_up``.
         """
         self.follow()
         first = next(TrailReader().read(self._log.read(self._part)), None) if self._size else None
@@ -253,17 +257,17 @@ class SharedTrail(AuditTrail):
             self._begin()
 
     def follow(self) -> None:
-        """Continue after what others have written, in the same part.
+        """Read the blocks that other processes have appended, and continue in the same audit file.
 
-        Somebody may have moved all of it elsewhere. Raises OperatorError if it was changed otherwise or belongs to
-        somebody else, and OSError.
+        If the whole audit trail was moved away, a new one starts. Raises OperatorError if it was otherwise changed or
+        belongs to another service, and OSError.
         """
         newest = self._log.newest()
         if not newest:
             self._go_on()
             return
         if newest < self._part:
-            raise errors.OperatorError(f"part {self._part} of the audit trail is gone", "see what happened to it")
+            raise errors.OperatorError(f"part {self._part} of the audit trail is gone", "find out what removed it")
         if newest == self._part and self._size:
             is_torn = self._read_on()
         else:
@@ -275,7 +279,7 @@ class SharedTrail(AuditTrail):
             self._size = 0  # the next block begins another part
 
     def _read_on(self) -> bool:
-        """Read what others have appended to the part; return whether they left an unfinished block."""
+        """Read the blocks that other processes appended to the file; return whether an incomplete block follows."""
         if not self._log.read(self._part, self._size, blocks.LENGTH).strip(b"\0"):
             return False
         added, end = memoryview(self._log.read(self._part, self._size)), 0
@@ -288,11 +292,11 @@ class SharedTrail(AuditTrail):
 
 
 def _end(log: AppendOnlyLog, author: Author, own: Mac) -> tuple[TrailReader, int]:
-    """Read the last part to its end; raises OperatorError if it was changed.
+    """Verify the last audit file; return the reader at its end and the number of the first file read.
 
-    If that part relies on earlier ones for where accounts end, reads these too. Also returns the first part that was
-    read. An incomplete last block is ignored: a power cut interrupted it before its requests were answered. Blocks that
-    are not signed yet are verified by their MACs.
+    Earlier files are read too if the last one depends on them for the accounts' chain ends. An incomplete last block is
+    ignored: a power failure interrupted it before its requests got a response. Blocks that are not signed yet are
+    verified by their MACs. Raises OperatorError if a file was tampered with.
     """
     reader = TrailReader(own=own)
     part = first = log.newest()
@@ -311,6 +315,7 @@ def _end(log: AppendOnlyLog, author: Author, own: Mac) -> tuple[TrailReader, int
         raise errors.OperatorError(
             f"part {part} of the audit trail cannot be read: {error}", "move the trail elsewhere to begin a new one"
         ) from None
+    # Continuing would put the module's signature on an attacker's edits.
     if is_changed or (reader.rest and not reader.is_torn):
         raise errors.OperatorError(
             f"part {part} of the audit trail was changed after use {reader.uses}",
@@ -320,7 +325,7 @@ def _end(log: AppendOnlyLog, author: Author, own: Mac) -> tuple[TrailReader, int
 
 
 def _read_own(reader: TrailReader, part: bytes, author: Author) -> None:
-    """Read the next part of the own trail; raises OperatorError if it is somebody else's."""
+    """Read the next file of this process's audit trail; raises OperatorError if another process wrote it."""
     if author_of(read_header(part)) != author:
         raise errors.OperatorError("the audit trail is another process's", "move it elsewhere to begin a new one")
     for _ in reader.read(part):

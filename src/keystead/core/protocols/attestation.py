@@ -16,7 +16,7 @@ from keystead.core.encoding import load_cbor
 from keystead.errors import FormatError
 
 FRESH_MS: Final = 5 * 60 * 1000
-"""Milliseconds by which a document's time may differ from the clock."""
+"""Allowed difference between a document's timestamp and the local clock."""
 LONGEST: Final = 18 * 1024
 """Size of a document whose members all have their maximum size. The service model allows 14 times as much."""
 _WHAT: Final = "an attestation document"
@@ -24,7 +24,6 @@ _ES384: Final = bytes.fromhex("a1013822")
 """Protected header with the algorithm and nothing else."""
 _PARTS: Final = 4
 _SIZES: Final = frozenset({32, 48, 64})
-"""Valid sizes of a measurement."""
 
 Register: TypeAlias = Annotated[int, Meta(ge=0, le=31)]
 Registers: TypeAlias = Annotated[dict[Register, bytes], Meta(min_length=1, max_length=32)]
@@ -52,7 +51,7 @@ class Document(msgspec.Struct, frozen=True):
     """The signed bytes."""
     signature: bytes
     certificate: bytes
-    """Of the signer, in DER."""
+    """The signer's certificate, in DER."""
     bundle: tuple[bytes, ...]
     """Intermediate certificates, in DER."""
     timestamp: int
@@ -66,13 +65,14 @@ class Document(msgspec.Struct, frozen=True):
 
 
 def decode(document: bytes) -> Document:
-    """Parse a document; raises FormatError if it is malformed, or has no public key or no registers."""
-    if len(document) > LONGEST:  # parsing more could take 0.1 s
+    """Parse a document; raises FormatError if it is malformed, or has no public key or no PCRs."""
+    if len(document) > LONGEST:  # denial of service: parsing a larger document could block the module for 0.1 s
         raise FormatError(f"longer than {_WHAT}")
     parts = load_cbor(document, _WHAT)
     if not isinstance(parts, list) or len(parts) != _PARTS:
         raise FormatError("not a COSE_Sign1")
     protected, unprotected, payload, signature = parts
+    # Pinning the header stops algorithm substitution, and parameters that the signature does not cover.
     if protected != _ES384 or unprotected != {} or type(payload) is not bytes or type(signature) is not bytes:
         raise FormatError("not a COSE_Sign1 with ES384 and nothing else")
     try:
@@ -82,6 +82,7 @@ def decode(document: bytes) -> Document:
     if content.public_key is None:
         raise FormatError("an attestation document without a public key")
     registers = (content.pcrs or {}), (content.nitrotpm_pcrs or {})
+    # Key policies test the measurements, so a document must not pass with missing or truncated ones.
     if not any(registers) or not all(len(value) in _SIZES for register in registers for value in register.values()):
         raise FormatError("an attestation document without measurements, or with one of the wrong size")
     return Document(

@@ -1,8 +1,8 @@
 """Messages between operators and the coordinator: installations, status, and rotations (``spec/coordination.md``).
 
-Every message is one MessagePack array that starts with its kind. The coordinator answers the requests of a connection
-in order. Operators sign installations and rotation orders; nothing else here needs to be trusted. An order names the
-rotation and its number of earlier orders, so that it is executed only once.
+Every message is one MessagePack array that starts with its type. The coordinator responds to the requests of a
+connection in order. Operators sign installations and rotation orders; nothing else here needs to be trusted. An order
+names its rotation and the number of earlier orders, so it cannot be replayed.
 """
 
 from enum import IntEnum, unique
@@ -32,7 +32,7 @@ class RotationAction(IntEnum):
     """Stop until resumed."""
     RESUME = 3
     THROTTLE = 4
-    """Limit the keys that are rewrapped in a second."""
+    """Limit the number of keys rewrapped per second."""
     ABORT = 5
     """End the rotation. Rewrapped keys stay under the new domain key."""
     WAIVE_BACKUP = 6
@@ -40,7 +40,7 @@ class RotationAction(IntEnum):
 
 
 class RotationOrder(msgspec.Struct, frozen=True, array_like=True):
-    """The signed content of an order."""
+    """The signed content of an operator's command to start or control a domain key rotation."""
 
     format: Literal[1]
     domain: encoding.Bytes32
@@ -50,11 +50,11 @@ class RotationOrder(msgspec.Struct, frozen=True, array_like=True):
     """Number of earlier orders for that rotation; 0 to begin one."""
     action: RotationAction
     limit: Count = 0
-    """Keys in a second, for THROTTLE; 0 for no limit."""
+    """Keys per second, for THROTTLE; 0 for no limit."""
 
 
 class OrderRotation(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """Request to execute an order; answered by RotationStatus."""
+    """Request to execute an order. The response is RotationStatus."""
 
     order: bytes
     operator: encoding.OperatorIdField
@@ -63,11 +63,11 @@ class OrderRotation(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 class ReadRotation(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Request for the status of the last rotation; answered by RotationStatus."""
+    """Request for the status of the last rotation. The response is RotationStatus."""
 
 
 class KeyCounts(msgspec.Struct, frozen=True, array_like=True):
-    """Operations of all members under a domain key."""
+    """The numbers of operations that all members performed under a domain key."""
 
     domain_key: encoding.Bytes16
     operations: Count
@@ -80,16 +80,16 @@ class RotationStatus(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
     domain: encoding.DomainIdField
     number: Count
-    """0 if there never was one."""
+    """The rotation's number; 0 if there has never been a rotation."""
     orders: Count
     stage: str
-    """In lower case; empty if there never was one."""
+    """The stage's name in lower case; empty if there has never been a rotation."""
     cause: str
     begun: encoding.Milliseconds
     paused: bool
     limit: Count
     done: Count
-    """Rewrapped keys."""
+    """Number of rewrapped keys."""
     left: Count
     """Keys that still have to be rewrapped."""
     left_behind: Count
@@ -100,7 +100,7 @@ class RotationStatus(msgspec.Struct, frozen=True, array_like=True, tag=5):
     new: encoding.Bytes16 | None
     """The new domain key; None until it is added."""
     obstacles: tuple[str, ...]
-    """What must happen before the old domain keys may be dropped."""
+    """Conditions that still prevent dropping the old domain keys."""
     trouble: str
     """Why the rotation is stuck; empty if it is not."""
     counts: tuple[KeyCounts, ...]
@@ -111,7 +111,7 @@ class RotationStatus(msgspec.Struct, frozen=True, array_like=True, tag=5):
         return None if not self.rate else -(-self.left // self.rate)
 
 
-ORDERS: Final[encoding.StrictCodec[RotationOrder]] = encoding.StrictCodec(RotationOrder, "an order about rotation")
+ORDERS: Final[encoding.StrictCodec[RotationOrder]] = encoding.StrictCodec(RotationOrder, "a rotation order")
 
 
 def sign_order(
@@ -130,7 +130,7 @@ def verify_order(request: OrderRotation, public: OperatorPublic) -> RotationOrde
 
 
 class Install(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Request to install a domain token; answered by Accepted."""
+    """Request to install a domain token. The response is AcceptedResponse."""
 
     token: bytes
     submitter: encoding.OperatorIdField
@@ -139,44 +139,44 @@ class Install(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class AwaitInstallation(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """Request to wait until every member has this version or a later one; answered by InstalledVersion."""
+    """Request to wait until every member has this version or a later one. The response is InstalledVersion."""
 
     version: Version
 
 
 class ReadStatus(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Request for the status of the domain; answered by Status."""
+    """Request for the status of the domain. The response is DomainStatus."""
 
 
 class AbandonInstallation(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """Request to abandon the current installation; answered by Accepted with its version."""
+    """Request to abandon the current installation. The response is AcceptedResponse with its version."""
 
     approved: bytes
     """The approved change request to abandon it."""
 
 
 class DiscardDamage(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """Request to discard damaged parts of keys; answered by Accepted when that is done, with the current version."""
+    """Request to discard damaged parts of keys. AcceptedResponse, with the current version, confirms completion."""
 
     approved: bytes
     """The approved change request that names the keys."""
 
 
 class ReadFormatLevel(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """Request for the format level in force, and for those that the modules read; answered by FormatLevelStatus."""
+    """Request for the current format level and the levels that modules can read. The response is FormatLevelStatus."""
 
 
 class RaiseFormatLevel(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """Request to raise the format level; answered by FormatLevelStatus.
+    """Request to raise the format level. The response is FormatLevelStatus.
 
-    Not signed: it closes the way back to older versions, and gives access to nothing.
+    The request is not signed: it prevents a downgrade to older versions, but grants no access.
     """
 
     level: Level
 
 
 class Accepted(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """The coordinator will install the token, whatever fails meanwhile."""
+    """Confirms a request. The coordinator will install an accepted token even if it crashes in the meantime."""
 
     version: Version
 
@@ -189,7 +189,7 @@ class InstalledVersion(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class RequestRefused(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """The request was refused and changed nothing. The number identifies the Refusal."""
+    """The request was rejected and changed nothing. ``number`` identifies the Refusal subclass."""
 
     number: int
     detail: str
@@ -208,9 +208,9 @@ class ModuleStatus(msgspec.Struct, frozen=True, array_like=True):
     reachable: bool
     incarnation: encoding.Bytes16 | None = None
     version: Version | None = None
-    """As the module reported last; None if it has no domain or has not answered yet."""
+    """The version that the module last reported; None if it has no domain or has not responded yet."""
     trouble: str = ""
-    """Why the installation fails there; empty if it does not."""
+    """Why the installation is failing on this module; empty if it is not."""
     promised: bool = False
     """Whether it has promised to install the current token."""
     installed: bool = False
@@ -218,7 +218,7 @@ class ModuleStatus(msgspec.Struct, frozen=True, array_like=True):
     waited_for: bool = False
     """Whether the installation waits for it."""
     since: encoding.Milliseconds | None = None
-    """Since when the installation fails there."""
+    """When the installation started failing on this module."""
     retry: encoding.Milliseconds | None = None
     """When the next attempt starts; None during an attempt, or without a failure."""
 
@@ -246,15 +246,15 @@ class ProcessLevel(msgspec.Struct, frozen=True, array_like=True):
 
     name: str
     newest: Annotated[int, msgspec.Meta(ge=0, lt=2**16)]
-    """0 if a member does not answer."""
+    """0 if a member does not respond."""
 
 
 class FormatLevelStatus(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """The format level in force, and those that the processes read."""
+    """The current format level, and the newest level that each process can read."""
 
     level: Level
     newest: Level
-    """The newest that the coordinator reads."""
+    """The newest level that the coordinator can read."""
     modules: tuple[ProcessLevel, ...]
     """Every active member."""
     services: tuple[ProcessLevel, ...]

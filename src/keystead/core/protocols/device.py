@@ -1,7 +1,7 @@
-"""Messages between a security module and its device service, which uses a PKCS #11 device for it (``spec/device.md``).
+"""Messages between a security module and its device service, which operates a PKCS #11 device (``spec/device.md``).
 
-There is one request at a time, since the module can do nothing without its keys. Only the socket's mode says who may
-connect.
+Only one request is in flight at a time, since the module can do nothing without its keys. The socket's file mode is the
+only access control.
 """
 
 from typing import Annotated, Final, TypeAlias
@@ -14,81 +14,81 @@ from keystead.errors import REFUSALS, Refusal
 
 Generation = Annotated[int, msgspec.Meta(ge=1, lt=2**53)]
 Key = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
-"""Number of a key that was opened on this connection."""
+"""Identifies a key that was opened on this connection."""
 Wrapped = Annotated[bytes, msgspec.Meta(min_length=DEVICE_KEY, max_length=DEVICE_KEY)]
 """A domain key or a customer's key, wrapped for the RSA key of a device (RSAES-OAEP)."""
 Name = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
-"""Label of a key in the device: its id."""
+"""The label of a key in the device, which is the key's ID."""
 
 
 class ListRootSecrets(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Ask which generations of the module's root secret exist; answered by RootSecrets."""
+    """List the existing generations of the module's root secret. The response is RootSecrets."""
 
 
 class CreateRootSecret(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """Create the root secret of a generation, in place of an unused one; answered by Done."""
+    """Create the root secret of a generation, replacing an unused one. The response is SuccessResponse."""
 
     generation: Generation
 
 
 class DestroyRootSecret(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Destroy the root secret of a generation, if it exists; answered by Done."""
+    """Destroy the root secret of a generation, if it exists. The response is SuccessResponse."""
 
     generation: Generation
 
 
 class OpenRootSecret(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """Use the root secret of a generation; answered by Opened."""
+    """Open the root secret of a generation for use. The response is KeyHandleResponse."""
 
     generation: Generation
 
 
 class Authenticate(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Compute HMAC-SHA-512 with an opened key; answered by Code."""
+    """Compute HMAC-SHA-512 with an open key. The response is MacResponse."""
 
     key: Key
     message: Annotated[bytes, msgspec.Meta(max_length=1024)]
 
 
 class CloseKey(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """Forget an opened key; answered by Done."""
+    """Release the handle of an open key. The response is SuccessResponse."""
 
     key: Key
 
 
 class ReadPublicKey(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """Ask for the public key to which keys are wrapped; answered by PublicKey."""
+    """Request the device's public key for wrapping keys. The response is PublicKey."""
 
 
 class UnwrapKey(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """Use a key that was wrapped for this device; answered by Opened."""
+    """Unwrap and open a key that was wrapped for this device. The response is KeyHandleResponse."""
 
     wrapped: Wrapped
     name: Name
 
 
 class GenerateKey(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """Generate a key; answered by KeyGenerated."""
+    """Generate a key in the device. The response is GenerateKeyResponse."""
 
     name: Name
 
 
 class WrapKey(msgspec.Struct, frozen=True, array_like=True, tag=10):
-    """Wrap an opened key for the device of a member of the domain; answered by KeyWrapped."""
+    """Wrap an open key for the device of a domain member. The response is WrapKeyResponse."""
 
     key: Key
     member: Bytes16
 
 
 class ShowDomain(msgspec.Struct, frozen=True, array_like=True, tag=11):
-    """Show the installed domain token, and the promises by which it was installed; answered by Done."""
+    """Send the installed domain token and the promises that prove its installation. The response is SuccessResponse."""
 
     token: bytes
     promises: tuple[bytes, ...]
 
 
 class Done(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """It is done, durably."""
+    """Confirms that the request succeeded and that its effect is durable."""
 
 
 class RootSecrets(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -98,13 +98,13 @@ class RootSecrets(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Opened(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """The key can be used until the connection ends."""
+    """The handle of an open key, valid until the connection closes."""
 
     key: Key
 
 
 class Code(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """The authentication code."""
+    """The computed message authentication code."""
 
     code: Bytes64
 
@@ -116,21 +116,21 @@ class PublicKey(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class KeyGenerated(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """The new key can be used until the connection ends."""
+    """The handle of the new key, valid until the connection closes, and the wrapped key."""
 
     key: Key
     wrapped: Wrapped
-    """For this device."""
+    """The key, wrapped for this device."""
 
 
 class KeyWrapped(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """The key for the other device."""
+    """The key, wrapped for the other device."""
 
     wrapped: Wrapped
 
 
 class Refused(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Nothing was changed. ``number`` is that of a refusal."""
+    """The request was rejected and changed nothing. ``number`` identifies the Refusal subclass."""
 
     number: int
     detail: str

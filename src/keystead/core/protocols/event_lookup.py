@@ -1,8 +1,8 @@
-"""Messages of the front end, the security modules and the event readers about one account's events.
+"""Messages between the front end, security modules and event readers for looking up one account's events.
 
-A module permits a customer's LookupEvents by a signed *permit*. The front end sends it to the event readers, each of
-which has the audit trails of one host, and answers only what a permit covers (``spec/event-lookup.md``). So a permit is
-the whole request.
+A module authorizes a customer's LookupEvents by signing a *permit*. The front end sends the permit, as the whole
+request, to the event readers. Each reader has the audit trails of one host, and returns only the events that the permit
+covers (``spec/event-lookup.md``).
 """
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
@@ -18,9 +18,9 @@ from keystead.primitives.digest import sha256
 from keystead.primitives.labels import Label
 
 MOST_EVENTS: Final = 50
-"""Limit for one answer, as in CloudTrail."""
+"""The same limit as in CloudTrail."""
 FOREVER: Final = 2**53 - 1
-"""The end of a query that has none, in milliseconds since the Unix epoch."""
+"""The end time of a query that specifies none."""
 _DIGEST: Final = 8
 Bytes8 = Annotated[bytes, msgspec.Meta(min_length=_DIGEST, max_length=_DIGEST)]
 
@@ -34,38 +34,38 @@ class EventQuery(msgspec.Struct, frozen=True, array_like=True, gc=False):
     end: Milliseconds
     """Inclusive, like ``start``."""
     attribute: str = ""
-    """What the events have in common, as ``core.audit.lookup`` names it; empty for all events."""
+    """The lookup attribute to filter by, as named in ``core.audit.lookup``; empty for all events."""
     value: str = ""
 
 
 class EventPage(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One page of what a query selects, as the customer has asked for it."""
+    """A customer's request for one page of a query's results."""
 
     query: EventQuery
     token: str
-    """The token from the page before; empty for the first one."""
+    """The pagination token from the previous page; empty for the first page."""
     limit: Annotated[int, msgspec.Meta(ge=1, le=MOST_EVENTS)]
 
 
 class Permit(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A module's statement that whoever shows it may read this page of events."""
+    """A module's signed statement that the bearer may read this page of events."""
 
     module: ModuleIdField
-    """The module that judged the request."""
+    """The module that authorized the request."""
     expires: Milliseconds
     """When the proof of the customer's request expires."""
     page: EventPage
 
 
 class AccountStatement(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A module's statement where its trail ends for an account, so that a reader cannot leave out the newest events."""
+    """A module's statement of where an account's hash chain ends, so that a reader cannot omit the newest events."""
 
     module: ModuleIdField
     time: Milliseconds
     account: str
     end: AccountEnd
     since: Milliseconds
-    """Older events are not among these, because they are from before format level 3; 0 if all are."""
+    """Events before this time predate format level 3 and are not in the chain; 0 if there are none."""
 
 
 PERMITS: Final[SignedCodec[Permit]] = SignedCodec(Permit, Label.EVENT_PERMIT, "a permit to read events")
@@ -75,21 +75,21 @@ STATEMENTS: Final[SignedCodec[AccountStatement]] = SignedCodec(
 
 
 class TrailPlace(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """How far one module's events were shown, from the newest backwards."""
+    """The pagination position in one module's events, which are listed newest first."""
 
     module: ModuleIdField
     end: AccountEnd
-    """Where the trail would end for the account without the events that were shown."""
+    """The end of the account's hash chain without the events that were already returned."""
 
 
 class PageToken(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Where a page begins. It gives no right to read anything."""
+    """The position at which a page starts. A page token grants no access."""
 
     version: Literal[1]
     query: Bytes8
-    """Digest of the query, since a token belongs to the request that it was made for."""
+    """Digest of the query, because a token is valid only for the query that it was issued for."""
     latest: Milliseconds
-    """Time of the last event that was shown. Of modules without a place, only events up to it are wanted."""
+    """Time of the last returned event. For modules without a cursor, only events up to this time are listed."""
     places: tuple[TrailPlace, ...]
 
 
@@ -102,7 +102,7 @@ def write_token(query: EventQuery, latest: int, places: tuple[TrailPlace, ...]) 
 
 
 def read_token(page: EventPage) -> PageToken:
-    """Return where a page begins; raises FormatError unless its token was made for this query."""
+    """Return the position at which a page starts; raises FormatError unless its token was issued for this query."""
     if not page.token:
         return PageToken(1, _digest(page.query), page.query.end, ())
     try:
@@ -111,7 +111,7 @@ def read_token(page: EventPage) -> PageToken:
         encoded = b""
     token = _TOKENS.decode(encoded)
     if token.query != _digest(page.query):
-        raise FormatError("the page token is that of another query")
+        raise FormatError("the page token belongs to another query")
     return token
 
 
@@ -120,24 +120,26 @@ def _digest(query: EventQuery) -> bytes:
 
 
 class TrailEvents(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Events of one module, newest first.
+    """An event reader's results for one module, newest first.
 
-    Without an attribute in the query, they are as the trail has them, where all that were written together name those
-    before. The last ones are from before the query's start, which proves that nothing is missing. With an attribute,
-    there is each event that matches, apart, which proves nothing.
+    If the query has no attribute, the records are returned as stored in the audit trail, where each group links to the
+    previous one. The last group predates the query's start, which proves that nothing is missing. With an attribute,
+    each matching event is returned on its own, and completeness cannot be verified.
     """
 
     module: ModuleIdField
     statement: bytes
-    """The module's AccountStatement; empty if the module is away, or the reader does not have all its events yet."""
+    """The module's AccountStatement; empty if the module is unreachable or the reader has not caught up."""
     since: Milliseconds
-    """Older events of the account are not in the index any more; 0 if all are."""
+    """The account's events before this time are no longer in the index; 0 if the index has them all."""
     until: Milliseconds
-    """When the reader last had everything that the module had written."""
+    """When the reader was last up to date with the module's audit trail."""
     uses: tuple[bytes, ...]
-    """Encoded AccountUses."""
+    """Encoded AccountRecords."""
     has_more: bool
-    """Whether there are more after these."""
+    """Whether there are older events."""
 
 
-ANSWERS: Final[StrictCodec[tuple[TrailEvents, ...]]] = StrictCodec(tuple[TrailEvents, ...], "an answer about events")
+ANSWERS: Final[StrictCodec[tuple[TrailEvents, ...]]] = StrictCodec(
+    tuple[TrailEvents, ...], "a response from an event reader"
+)

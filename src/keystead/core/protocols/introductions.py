@@ -1,4 +1,4 @@
-"""How a host introduces its server of the database to the others (``spec/own-database.md``)."""
+"""The signed message by which a host introduces its database server to other hosts (``spec/own-database.md``)."""
 
 from typing import Annotated, Final
 
@@ -14,7 +14,7 @@ from keystead.primitives.pinned_certificates import require_subject
 SERVER_USER: Final = "keystead-database"
 """Common name of the certificate of a host's etcd, Patroni and PostgreSQL."""
 CLIENT_USER: Final = "keystead"
-"""Common name of the certificate of its roles, and their user in the database."""
+"""Common name of the certificate of a host's services, and their database user."""
 
 Address = Annotated[str, msgspec.Meta(pattern=r"\A[0-9A-Za-z][0-9A-Za-z.-]{0,252}\Z")]
 """A host name or an IPv4 address."""
@@ -22,12 +22,12 @@ _Certificate = Annotated[bytes, msgspec.Meta(max_length=4096)]
 
 
 class Introduction(msgspec.Struct, frozen=True, array_like=True):
-    """Where a host's server is, and by which certificates others know it. Signed with the key of its coordinator."""
+    """The address and certificates of a host's database server, signed by the host's coordinator."""
 
     domain: DomainIdField
     signer: OperatorIdField
     name: Name
-    """That of the host."""
+    """The host's name."""
     address: Address
     server_certificate: _Certificate
     client_certificate: _Certificate
@@ -37,17 +37,21 @@ INTRODUCTIONS: Final = SignedCodec(Introduction, Label.DATABASE_INTRODUCTION, "a
 
 
 def verified(encoded: bytes, name: str, state: DomainState) -> Introduction:
-    """Return the introduction that came from the host with this name; raises a Refusal.
+    """Verify and return the introduction received from the host with this name; raises a Refusal.
 
-    The link of that host has brought it, and cannot have made it. A coordinator can make one, and cannot bring it.
+    Two services must cooperate: the host's link delivers the introduction but cannot sign it, and a coordinator can
+    sign one but cannot deliver it.
     """
     found = INTRODUCTIONS.decode(encoded)
+    # A compromised link alone must not be able to add its own server to the database cluster.
     signer = state.operators_with(Permission.CARRY).get(found.signer)
     if signer is None:
         raise NotPermitted("an introduction is not signed by a coordinator of the domain")
     INTRODUCTIONS.verify(signer.public.ed25519, encoded)
+    # Stops the replay of a genuine introduction from another host or domain.
     if (found.domain, found.name) != (state.domain, name):
-        raise FormatError("an introduction of another host")
+        raise FormatError("the introduction is for another host or domain")
+    # Stops a host from presenting certificates that impersonate another host or database user.
     require_subject(found.server_certificate, found.signer.hex(), SERVER_USER)
     require_subject(found.client_certificate, found.signer.hex(), CLIENT_USER)
     return found

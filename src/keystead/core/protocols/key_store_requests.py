@@ -116,7 +116,7 @@ def signed_response(answer: KeyStoreResponse, sign: Sign) -> bytes:
 
 
 def verified_request(encoded: bytes, members: Mapping[ModuleId, bytes], now: int) -> KeyStoreRequest:
-    """Verify a request; raises as ``verified`` does."""
+    """Verify a module's key store request; raises as ``verify_module_message`` does."""
     return verified(_requests, encoded, members, now)
 
 
@@ -125,14 +125,16 @@ def verified_response(
 ) -> tuple[KeyStoreRequest, KeyStoreResponse]:
     """Verify a response and the request in it; ``services`` are the Ed25519 keys of trusted key store services.
 
-    Raises SignatureError if no trusted service signed it, and what ``verified_request`` raises.
+    Raises SignatureError if no trusted service signed the response, and the errors of ``verify_request``.
     """
     answer = _responses.decode(encoded)
+    # The front end relays the response, and could otherwise forge a key store's result.
     for ed25519 in services:
         try:
             _responses.verify(ed25519, encoded)
         except SignatureError:
             continue
+        # Checking the embedded request stops the replay of expired responses, and of requests that no member made.
         return verified_request(answer.request, members, now), answer
     raise SignatureError("the key-store response is not from a trusted key store service")
 

@@ -1,6 +1,6 @@
 """Messages between the links of two hosts (``spec/links.md``).
 
-The first message of a connection is an opening. Links then forward bytes, or exchange the documents of the domain.
+The first message of a connection selects its purpose. The links then either forward bytes or exchange domain documents.
 """
 
 from typing import Annotated, Final, TypeAlias
@@ -11,31 +11,30 @@ from keystead.core.domain.state import Version
 from keystead.core.encoding import Bytes16, Bytes32, DomainIdField, StrictCodec
 
 LONGEST_OPENING: Final = 96
-"""Bytes."""
 MOST_MEMBERS: Final = 1024
-"""Members whose promises are requested, and promises in an answer."""
+"""Limit on the members named in a request, and on the promises in a response."""
 MOST_HOSTS: Final = 256
 HOSTS_LEVEL: Final = 3
-"""The format level since which links tell each other the addresses of hosts."""
+"""Lowest format level at which links exchange the addresses of hosts."""
 
 CLOCK: Final = "clock"
-"""The service by which a link itself tells the time (``services.link.readiness``)."""
+"""Name of the service through which a link reports its host's time (``services.link.readiness``)."""
 
 Service = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9._-]{0,63}\Z")]
 
 
 ShortName = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9._-]{0,15}\Z")]
-"""The service of a security module. Others make a socket of this name, whose path must not be too long."""
+"""A security module's service name. Other hosts name a socket after it, so it must be short."""
 
 
 class Forward(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Opens a connection to a service: from now on all bytes are those of its socket."""
+    """Opens a connection to a service. All further bytes are forwarded to and from its socket."""
 
     service: Service
 
 
 class Exchange(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """Opens an exchange of documents."""
+    """Opens an exchange of domain documents."""
 
     domain: DomainIdField
     """The domain whose documents are exchanged."""
@@ -54,11 +53,11 @@ class Fetch(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
     version: Version
     members: Annotated[tuple[Bytes16, ...], msgspec.Meta(max_length=MOST_MEMBERS)]
-    """Whose promises are requested: the members of the version before."""
+    """The members whose promises are requested, which are those of the previous version."""
 
 
 class VersionDocuments(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """The answer to Fetch."""
+    """The response to FetchVersion: a domain token and the promises for it."""
 
     version: Version
     token: bytes
@@ -73,9 +72,9 @@ class HostAddress(msgspec.Struct, frozen=True, array_like=True):
     modules: Annotated[tuple[ShortName, ...], msgspec.Meta(max_length=64)]
 
     def __post_init__(self) -> None:
-        """Reject a port that no socket has."""
+        """Reject a port outside the valid range."""
         if not 0 < int(self.address.rpartition(":")[2]) < 1 << 16:
-            raise ValueError("there is no such port")
+            raise ValueError("the port must be between 1 and 65535")
 
 
 class Hosts(msgspec.Struct, frozen=True, array_like=True, tag=4):
@@ -84,7 +83,7 @@ class Hosts(msgspec.Struct, frozen=True, array_like=True, tag=4):
     own: HostAddress | None
     """The sender itself, if it knows its own address. The receiver knows its name."""
     others: Annotated[tuple[tuple[Service, HostAddress], ...], msgspec.Meta(max_length=MOST_HOSTS)]
-    """By the names of their links."""
+    """The other hosts, by the names of their links."""
 
 
 Opening: TypeAlias = Forward | Exchange

@@ -1,7 +1,7 @@
 """Messages by which a module stores its root secrets with other modules of the host (``spec/root-keeping.md``).
 
-Nothing here authenticates the sender: the kernel lets only the modules' own user connect. Secrets are encrypted to keys
-that are used for one message, so that buffers and recordings contain nothing that opens later.
+The messages do not authenticate the sender: the kernel lets only the modules' own user connect. Secrets are encrypted
+to single-use keys, so that buffers and recorded traffic cannot be decrypted later.
 """
 
 from typing import Annotated, Final, TypeAlias
@@ -14,29 +14,28 @@ from keystead.primitives import hpke
 from keystead.primitives.labels import Label
 
 MOST: Final = 4096
-"""Maximum size of encrypted secrets."""
 
 PublicKey = Annotated[bytes, msgspec.Meta(min_length=hpke.PUBLIC_SIZE, max_length=hpke.PUBLIC_SIZE)]
 Sealed = Annotated[bytes, msgspec.Meta(max_length=MOST)]
 
 
 class StoreSecrets(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Replaces the stored secrets of a slot; answered by Ready."""
+    """Replaces the stored secrets of a slot. The response is EscrowReady."""
 
     slot: Bytes16
     sealed: Sealed
-    """Sealed to the key of the last Ready."""
+    """Sealed to the key from the last EscrowReady."""
 
 
 class FetchSecrets(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """Requests the stored secrets of a slot, sealed to this new key; answered by FetchedSecrets."""
+    """Requests the stored secrets of a slot, sealed to this new key. The response is FetchedSecrets."""
 
     slot: Bytes16
     key: PublicKey
 
 
 class Ready(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """The first message of a connection, and the confirmation of StoreSecrets. Has the key for the next one."""
+    """Starts a connection and confirms StoreSecrets. Carries the public key for the next StoreSecrets."""
 
     key: PublicKey
 

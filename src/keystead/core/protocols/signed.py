@@ -47,6 +47,7 @@ class SignedCodec(Generic[T]):
     def encode(self, value: T, sign: Sign) -> bytes:
         """Encode and sign the value."""
         stated = _VERSION + self._codec.encode(value)
+        # The label separates message types, so a signature for one type cannot be replayed as another.
         return stated + sign(self._label, stated)
 
     def decode(self, encoded: bytes) -> T:
@@ -66,15 +67,18 @@ def active_members(state: DomainState) -> dict[ModuleId, bytes]:
 
 
 def verified(codec: SignedCodec[M], encoded: bytes, members: Mapping[ModuleId, bytes], now: int) -> M:
-    """Verify a module's message; ``members`` is what ``active_members`` returns.
+    """Verify and decode a module's message; ``members`` is the result of ``get_active_member_keys``.
 
     Raises FormatError, NotAMember, SignatureError, ProofExpired.
     """
     message = codec.decode(encoded)
     ed25519 = members.get(message.module)
+    # A removed module, or a stolen recovery member, must not be able to sign.
     if ed25519 is None:
         raise NotAMember(f"{codec.name} is not from an active member of the domain")
+    # The front end relays the message, and could otherwise forge or alter it.
     codec.verify(ed25519, encoded)
+    # Limits the replay of a captured message to the lifetime of the customer's proof.
     if message.expires <= now:
         raise ProofExpired(f"{codec.name} has expired")
     return message

@@ -4,6 +4,7 @@ https://github.com/aws/aws-kms-xksproxy-api-spec
 """
 
 from datetime import UTC, datetime
+from http import HTTPStatus
 from typing import Annotated, Final, Literal, TypeVar
 
 import msgspec
@@ -21,7 +22,6 @@ T = TypeVar("T")
 
 SERVICE: Final = "kms-xks-proxy"
 SCHEME: Final = "https://"
-OK: Final = 200
 MOST_MODULES: Final = 10
 _AES_GCM: Final = "AES_GCM"
 _SHA_256: Final = "SHA_256"
@@ -38,7 +38,7 @@ _FAILURES: Final = {
     "ThrottlingException": Failure.BUSY,
     "UnsupportedOperationException": Failure.UNSUPPORTED,
 }
-"""Failures by the proxy's errorName. Any other name makes the response unreadable."""
+"""Any other ``errorName`` from the proxy counts as a malformed response."""
 
 
 class _Message(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename="camel"):
@@ -136,9 +136,9 @@ class ProxyRequest(msgspec.Struct, frozen=True):
 
 
 def request_metadata(request: KeyStoreRequest) -> RequestMetadata:
-    """Return the metadata that the proxy logs, with the request id that the customer sees.
+    """Return the metadata that the proxy logs, with the request ID that the customer sees.
 
-    Requests about no key name no caller.
+    Requests that do not concern a key omit the caller.
     """
     request_id = format_request_id(request.proof).decode()
     if request.task == "manage":
@@ -172,7 +172,7 @@ def proxy_request(store: KeyStore, region: str, action: str, payload: XksRequest
 def parse_response(status: int, body: bytes, expected: type[T]) -> T:
     """Parse a response; raises KeyStoreError if it is an error or malformed."""
     try:
-        if status == OK:
+        if status == HTTPStatus.OK:
             return msgspec.json.decode(body, type=expected)
         failure = msgspec.json.decode(body, type=_Failure)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -183,6 +183,7 @@ def parse_response(status: int, body: bytes, expected: type[T]) -> T:
 def outer_layer(request: XksEncryptRequest, answer: XksEncryptResponse) -> OuterLayer:
     """Return the outer layer from an Encrypt response; raises KeyStoreError if its integrity value or size is wrong."""
     parts = (answer.ciphertext_metadata, answer.initialization_vector, answer.ciphertext, answer.authentication_tag)
+    # A ciphertext that was corrupted in the proxy or in transit could never be decrypted again.
     whole = sha256(request.additional_authenticated_data, *parts) == answer.ciphertext_data_integrity_value
     layer = OuterLayer(
         vector=answer.initialization_vector,
