@@ -1,4 +1,4 @@
-"""Tells operators early that a module will not be able to write its audit trail, and then answer nothing."""
+"""Warns operators before a module's disk fills up. A module that cannot write its audit trail serves no requests."""
 
 import asyncio
 from collections.abc import Callable, Iterable
@@ -13,19 +13,18 @@ from keystead.errors import PeerUnavailable, Refusal
 from keystead.services.coordinator.key_maintenance import ModuleControl
 
 INTERVAL: Final = 30.0
-"""Seconds between two looks at the modules' disks."""
 _NEXT_STEP: Final = "archive the audit trail, or enlarge the disk: see docs/how-to/audit-trail.md"
 
 
 class DiskShort(msgspec.Struct, frozen=True):
-    """The notice in the log and in webhooks."""
+    """The notice about low disk space, for the log and for webhooks."""
 
     event: Literal["audit_disk_short"]
     member: str
     """The member's name; empty if the module is not a member."""
     id: str
     trail: int
-    """Bytes of its audit trail."""
+    """Size of the module's audit trail in bytes."""
     free: int
     """Bytes that are free on the same disk."""
     next_step: str
@@ -37,7 +36,7 @@ class SpaceMonitor:
     def __init__(
         self, modules: Iterable[ModuleControl], status: Callable[[], Status], publish: Callable[[DiskShort], None]
     ) -> None:
-        """``modules`` has the current modules, ``status`` tells their names, and ``publish`` publishes a notice."""
+        """``modules`` yields the current modules, ``status`` supplies their names, and ``publish`` sends a notice."""
         self._modules = modules
         self._status = status
         self._publish = publish
@@ -59,7 +58,7 @@ class SpaceMonitor:
             self._process(answer)
 
     def _process(self, space: DiskSpace) -> None:
-        """Publish a notice when space is short, and again each time that half of the rest is gone."""
+        """Publish a notice when disk space becomes low, and again each time the free space halves."""
         if not is_short(space.free, space.disk):
             self._reported.pop(space.module, None)
         elif space.free <= self._reported.get(space.module, space.disk) // 2:

@@ -1,4 +1,4 @@
-"""Compares what a coordinator knows of the domain with what the database has."""
+"""Detects a database rollback by comparing the coordinator's domain state with the database's."""
 
 import asyncio
 from contextlib import suppress

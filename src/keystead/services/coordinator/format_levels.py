@@ -1,6 +1,6 @@
-"""Tells modules which format level is in force, and raises it once all read the next one (``spec/format-level.md``).
+"""Sends modules the current format level, and raises it once all support the next one (``spec/format-level.md``).
 
-The level is in the key repository, which all coordinators of the domain share.
+The level is stored in the key repository, which all coordinators of the domain share.
 """
 
 import asyncio
@@ -23,40 +23,40 @@ from keystead.services.coordinator.installation.coordinator import Reporter
 from keystead.services.coordinator.installation.ledger import Ledger
 
 INTERVAL: Final = 1.0
-"""Seconds between two rounds. A module that restarts refuses some rare requests until it is told the level."""
+"""A restarted module rejects some rare requests until it has been sent the format level."""
 
 
 class LevelRepository(Protocol):
     """Stores the format level."""
 
     async def level(self) -> int:
-        """Return the level in force; raises RepositoryUnavailable."""
+        """Return the current format level; raises RepositoryUnavailable."""
 
     async def raise_level(self, level: int) -> None:
         """Raise the level durably; a lower one changes nothing. Raises RepositoryUnavailable."""
 
 
 class GreetedModule(Protocol):
-    """A connection to a module."""
+    """A control connection to a module, with the module's greeting."""
 
     @property
     def greeting(self) -> Greeting | None:
         """The module's greeting; None while it is not connected."""
 
     async def control(self, request: Request) -> Answer:
-        """Send a request and return the answer; raises the module's refusal, PeerUnavailable."""
+        """Send a request and return the response; raises the module's Refusal, or PeerUnavailable."""
 
 
 async def publish(repository: LevelRepository, disk: Disk) -> None:
-    """Keep the file with the format level up to date on this host, whether or not its coordinator leads."""
+    """Keep this host's format level file up to date, whether or not its coordinator is the leader."""
     while True:
-        with suppress(RepositoryError, OSError):  # whoever needs a higher level waits
+        with suppress(RepositoryError, OSError):  # processes that need a higher level wait for the next round
             publish_format_level(disk, await repository.level())
         await asyncio.sleep(INTERVAL)
 
 
 class _Readable(NamedTuple):
-    """What one start of a module reads, and its clients."""
+    """The newest format levels that one incarnation of a module and its clients can read."""
 
     incarnation: bytes
     newest: int
@@ -64,7 +64,7 @@ class _Readable(NamedTuple):
 
 
 class FormatLevels:
-    """Knows the level in force and those that the modules read. Used on the event loop."""
+    """Tracks the current format level and the levels that modules can read. Used on the event loop."""
 
     def __init__(
         self, repository: LevelRepository, modules: Iterable[GreetedModule], ledger: Ledger, report: Reporter
@@ -77,7 +77,7 @@ class FormatLevels:
         self._readable: dict[bytes, _Readable] = {}
 
     async def run(self) -> None:
-        """Tell the modules again and again until cancelled."""
+        """Send the format level to the modules periodically until cancelled."""
         while True:
             try:
                 await self._tell_all(await self._repository.level())
@@ -86,7 +86,7 @@ class FormatLevels:
             await asyncio.sleep(INTERVAL)
 
     async def levels(self) -> coordination.FormatLevelStatus:
-        """Return the level in force and what each active member reads now; raises RepositoryError."""
+        """Return the current format level and the newest that each active member can read; raises RepositoryError."""
         level = await self._repository.level()
         await self._tell_all(level)
         connected = {module.greeting.module: module.greeting.incarnation for module in self._modules if module.greeting}
@@ -102,15 +102,15 @@ class FormatLevels:
         )
 
     def newest_level(self, module: GreetedModule) -> int:
-        """Return the newest level that a connected module reads; 0 if it has not told yet."""
+        """Return the newest level that a connected module can read; 0 if it has not reported one yet."""
         greeting = module.greeting
         return 0 if greeting is None else self._newest(greeting.module, greeting.incarnation)
 
     async def raise_level(self, level: int) -> coordination.FormatLevelStatus:
-        """Raise the level in force, and return as ``levels`` does.
+        """Raise the format level, and return the new status.
 
-        Raises ProcessesTooOld, and changes nothing, if this coordinator, an active member or a process with a session
-        does not read it, or a member does not answer; RepositoryError.
+        Raises ProcessesTooOld, and changes nothing, if a member does not respond, or if this coordinator, an active
+        member or a process with a session cannot read the level. Also raises RepositoryError.
         """
         found = await self.levels()
         behind = [one.name for one in (*found.modules, *found.services) if one.newest < level]
@@ -148,7 +148,7 @@ class FormatLevels:
         return found
 
     def _newest(self, module: bytes, incarnation: bytes | None) -> int:
-        """Return the newest level that a module reads; 0 if its present start has not told."""
+        """Return the newest level that a module can read; 0 if its current incarnation has not reported one."""
         known = self._readable.get(module)
         return known.newest if known is not None and known.incarnation == incarnation else 0
 

@@ -1,4 +1,4 @@
-"""Writes what modules changed for services that may not write the key repository (``spec/storage-service.md``)."""
+"""Stores key changes that modules made for services without write access (``spec/storage-service.md``)."""
 
 import asyncio
 from collections.abc import Callable, Iterable
@@ -27,13 +27,13 @@ from keystead.services.coordinator.format_levels import GreetedModule
 from keystead.services.coordinator.installation.coordinator import Reporter
 
 INTERVAL: Final = 0.5
-"""Seconds between two rounds. The first object of an account waits for one."""
+"""An account's first stored object waits for one poll."""
 _LEVEL: Final = 3
-"""Format level of the modules that know the question."""
+"""Modules that cannot read this format level do not support ReadForwardedChanges."""
 
 
 class ForwardedChangeWriter:
-    """Asks each module again and again. Used on the event loop."""
+    """Polls each module for forwarded changes, and writes them to the key repository. Used on the event loop."""
 
     def __init__(
         self,
@@ -43,9 +43,9 @@ class ForwardedChangeWriter:
         members: Callable[[], Iterable[Member]],
         report: Reporter,
     ) -> None:
-        """``modules`` has the current modules, ``newest_level`` says which format levels one of them reads.
+        """``modules`` yields the current modules; ``newest_level`` returns the newest format level of one.
 
-        ``members`` returns the members of the domain, whose signatures count.
+        ``members`` returns the members of the domain, whose signatures are accepted.
         """
         self._writer = writer
         self._modules = modules
@@ -80,7 +80,7 @@ class ForwardedChangeWriter:
         except SignatureError:
             self._report("key_use_not_signed", module=greeting.module.hex())
         except (PeerUnavailable, Refusal, FormatError):
-            return  # asked again in the next round
+            return  # retried at the next poll
         except RepositoryUnavailable as error:
             self._report("key_use_not_written", reason=str(error))
 
@@ -91,4 +91,4 @@ class ForwardedChangeWriter:
         except RepositoryUnavailable:
             raise
         except RepositoryError:
-            pass  # the next use is written instead, and a new key that nobody stored is made again
+            pass  # the key's next use is recorded instead, and a new key that was not stored is created again

@@ -1,6 +1,6 @@
-"""Orders changes into the journal, keeps this host's copy of it, and notices a database that has gone back in time.
+"""Sequences changes into the journal, maintains this host's copy of it, and detects a database rollback.
 
-Every coordinator does this, whether or not it leads, so that each host has evidence of its own (``spec/journal.md``).
+Every coordinator does this, leader or not, so that each host has its own evidence (``spec/journal.md``).
 """
 
 import asyncio

@@ -1,9 +1,9 @@
 """Maintains customers' keys: periodic deletion and rotation of keys that are due, and removal of damaged records.
 
-Modules decide and the coordinator stores nothing of its own. For a deletion one module confirms that the key is due,
-and another makes the change; for a rotation one module does both. The repository accepts a change only if the key has
-not changed since. Whatever is interrupted is found by the next sweep. Sweeps need not be punctual: modules refuse a key
-from the moment that it is due for deletion, and one that is due for rotation keeps working.
+Modules make the decisions, and the coordinator stores no state of its own. For a deletion, one module confirms that the
+key is due and another makes the change; for a rotation, one module does both. The repository accepts a change only if
+the key has not changed in the meantime. The next sweep picks up interrupted work. Sweeps need not be punctual: modules
+reject a key as soon as it is due for deletion, and a key that is due for rotation keeps working.
 """
 
 import asyncio
@@ -23,25 +23,25 @@ from keystead.services.coordinator.installation.coordinator import Reporter
 from keystead.services.coordinator.installation.ledger import Ledger
 
 SWEEP_INTERVAL: Final = 3600.0
-"""Seconds from the beginning of a sweep to that of the next one, unless it takes longer."""
+"""Time between the starts of two sweeps, unless a sweep takes longer."""
 KEYS_PER_PAGE: Final = 64
 REST: Final = 2.0
-"""Pause after each page, as a multiple of the time that it took. Ten million keys take about an hour."""
+"""Delay after each page, as a multiple of the time that the page took. Ten million keys take about an hour."""
 _FIRST: Final = KeyId("")
-_UNEXPECTED: Final = "the module sent an unexpected answer"
+_UNEXPECTED: Final = "the module sent an unexpected response"
 
 
 class ModuleControl(Protocol):
     """A connection to a module."""
 
     async def control(self, request: messages.Request) -> messages.Answer:
-        """Send a request and return the answer; raises the module's refusal, PeerUnavailable."""
+        """Send a request and return the response; raises the module's Refusal, or PeerUnavailable."""
 
 
 async def first_answer(
     modules: Iterable[ModuleControl], request: messages.Request
 ) -> tuple[ModuleControl, messages.Answer]:
-    """Return the first module that answers, with its answer. Raises the last module's error if none does."""
+    """Try the modules in turn; return the first that succeeds and its response, or raise the last error."""
     failure: KeysteadError = PeerUnavailable("no module is configured")
     for module in modules:
         try:

@@ -30,19 +30,19 @@ ALTERED: Final = "records_altered"
 
 
 class RecordsAltered(msgspec.Struct, frozen=True):
-    """The notice in the log and in webhooks."""
+    """The notice about tampered key records, for the log and for webhooks."""
 
     event: Literal["records_altered"]
     member: str
     """The member's name; empty if the module is not a member."""
     id: str
     refused: int
-    """Requests that the module refused because of altered records since its start."""
+    """Number of requests that the module has rejected since it started because of altered records."""
     reason: str
 
 
 def new_alarm(alarm: Alarm, previous: Alarm | None, names: Mapping[ModuleId, str]) -> RecordsAltered | None:
-    """Return a notice if the module refused more requests since the last alarm, else None."""
+    """Return a notice if the module has rejected more requests since the last alarm, else None."""
     before = previous.altered if previous is not None and previous.incarnation == alarm.incarnation else 0
     if alarm.altered <= before:
         return None
@@ -51,14 +51,13 @@ def new_alarm(alarm: Alarm, previous: Alarm | None, names: Mapping[ModuleId, str
 
 
 INTERVAL: Final = 1.0
-"""Seconds between two rounds."""
 
 
 class AlarmMeter(Protocol):
-    """Records the figures for monitoring."""
+    """Records the metric for altered key records."""
 
     def altered(self, member: str, refused: int) -> None:
-        """Set how many requests a member has refused because of altered records since its start."""
+        """Set how many requests a member has rejected since it started because of altered records."""
 
 
 class AlarmMonitor:
@@ -71,7 +70,7 @@ class AlarmMonitor:
         publish: Callable[[RecordsAltered], None],
         meter: AlarmMeter,
     ) -> None:
-        """``modules`` has the current modules, ``status`` tells their names, and ``publish`` publishes a notice."""
+        """``modules`` yields the current modules, ``status`` supplies their names, and ``publish`` sends a notice."""
         self._modules = modules
         self._status = status
         self._publish = publish
@@ -111,24 +110,24 @@ def publish(notice: DelayNotice | RecordsAltered | DiskShort, report: Reporter, 
 
 
 class Metrics:
-    """The figures of the domain. Owned by the event loop."""
+    """The metrics of the domain and its members. Owned by the event loop."""
 
     def __init__(self) -> None:
-        """Start without any."""
+        """Start without samples."""
         self._status: Status | None = None
         self._delayed = False
         self._altered: dict[str, int] = {}
 
     def observe(self, status: Status, delayed: DelayNotice | None) -> None:
-        """Set the figures of the domain and its members."""
+        """Update the metrics of the domain and its members."""
         self._status, self._delayed = status, delayed is not None
 
     def altered(self, member: str, refused: int) -> None:
-        """Set how many requests a member has refused because of altered records."""
+        """Set how many requests a member has rejected because of altered records."""
         self._altered[member] = refused
 
     def samples(self) -> Iterator[metrics.Sample]:
-        """Return the samples of the domain and of its present members."""
+        """Yield the samples of the domain and its current members."""
         status = self._status
         if status is None:
             return
@@ -154,7 +153,7 @@ class Monitoring:
         clock: Clock,
         report: Reporter,
     ) -> None:
-        """An installation is delayed after ``patience`` milliseconds."""
+        """An installation counts as delayed after ``delay_threshold_ms``."""
         self._webhooks = webhooks
         self._metrics = Metrics()
         self.samples = self._metrics.samples
@@ -175,7 +174,7 @@ class Monitoring:
 
 
 async def problem_of_keys(database: Database, ledger: Ledger) -> str:
-    """Return why some keys cannot be used after the database was restored; empty if all can, or nobody knows."""
+    """Return why some keys are unusable after a database restore; empty if all are usable or the query fails."""
     try:
         found = closed_keys(await homes_of_heads(database), ledger.installed[0])
         return "; ".join(f"{problem}: {next_step}" for problem, next_step in found)
@@ -184,7 +183,7 @@ async def problem_of_keys(database: Database, ledger: Ledger) -> str:
 
 
 async def samples_of_backup(database: Database, ledger: Ledger) -> list[metrics.Sample]:
-    """Return the samples of the last backup; none if the database does not answer."""
+    """Return the metrics of the last backup; none if the database does not respond."""
     try:
         taken, needed = await last_backup(database) or (0, None)
     except RepositoryError:
@@ -198,7 +197,7 @@ def webhooks_at(urls: Sequence[str], randomness: Randomness, report: Reporter) -
     """Return the webhooks at these URLs; raises OperatorError unless they use HTTPS or are on this host."""
     if not urls:
         return []
-    from keystead.transport.webhook import Webhook, webhook_url  # noqa: PLC0415 - few need its client for HTTP
+    from keystead.transport.webhook import Webhook, webhook_url  # noqa: PLC0415 - its HTTP client is rarely needed
 
     try:
         return [Webhook(webhook_url(text), randomness, report) for text in urls]

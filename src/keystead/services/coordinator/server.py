@@ -1,4 +1,4 @@
-"""Answers operators' requests about installations, status and rotations, in order for each connection."""
+"""Serves operators' requests about installations, status and rotations, in order for each connection."""
 
 import asyncio
 from collections.abc import Iterable
@@ -40,7 +40,7 @@ class RequestHandler:
         self._installers = installers
 
     async def answer(self, request: coordination.Request) -> coordination.Answer:
-        """Return the answer to a request; raises the coordinator's refusal, RepositoryError."""
+        """Return the response to a request; raises the coordinator's Refusal, or RepositoryError."""
         if isinstance(request, coordination.ReadFormatLevel | coordination.RaiseFormatLevel):
             return await self._about_format_level(request)
         if self._levels is not None and isinstance(request, coordination.Install | coordination.AbandonInstallation):
@@ -109,7 +109,7 @@ class RequestHandler:
 
     def _module(self, module: ModuleId, installer: Installer | None) -> coordination.ModuleStatus:
         ledger = self._coordinator.ledger
-        # One that the token in flight removes is still a member, and its release is needed to abandon that token.
+        # A module that the token in flight removes is still a member; abandoning that token needs its release.
         member = ledger.newest[0].member(module) or ledger.installed[0].member(module)
         name = "" if member is None else member.name
         if installer is None or installer.greeting is None:
@@ -128,7 +128,7 @@ class RequestHandler:
         return self._with_progress(found)
 
     def _with_progress(self, found: coordination.ModuleStatus) -> coordination.ModuleStatus:
-        """Add the module's part in the current installation."""
+        """Add the module's progress in the current installation to its status."""
         entry = self._coordinator.ledger.in_flight
         if entry is None:
             return found
@@ -151,7 +151,7 @@ class OperatorConnection(ChannelHandler):
         self._answering: asyncio.Task[None] | None = None
 
     def opened(self, channel: Channel) -> None:
-        """Start to answer requests."""
+        """Start serving requests."""
         self._channel = channel
         self._answering = asyncio.get_running_loop().create_task(self._answer_all(channel))
 
@@ -164,7 +164,7 @@ class OperatorConnection(ChannelHandler):
                 self._channel.close()
 
     def closed(self) -> None:
-        """Stop answering."""
+        """Stop serving requests."""
         self._channel = None
         if self._answering is not None:
             self._answering.cancel()

@@ -1,4 +1,4 @@
-"""A coordinator that waits for the lead: operators who connect to it reach the one that leads."""
+"""A standby coordinator, which forwards operators' connections to the leader until it becomes the leader itself."""
 
 import asyncio
 from collections.abc import Callable
@@ -9,17 +9,18 @@ from keystead.errors import PeerUnavailable
 from keystead.persistence.lease import Lease
 
 MOST_PENDING: Final = 16
-"""Messages from an operator that may wait until the leading coordinator is connected."""
+"""Limit on an operator's messages that are buffered until the leader is connected."""
 _AT_ONCE: Final = 0.5
-"""Seconds in which a coordinator leads if no other one does."""
+"""A coordinator acquires the lease within this time if there is no other leader."""
 
 
 async def until_leading(
     lease: Lease, network: Network, address: str, leader: Callable[[], str | None], stopped: asyncio.Task[None]
 ) -> bool:
-    """Return True as soon as this coordinator leads, or False if it is ``stopped`` before.
+    """Return True as soon as this coordinator is the leader, or False if it is ``stopped`` first.
 
-    Until then it listens at its ``address`` for operators. ``leader`` is as in ``ForwardedConnection``.
+    Until then it listens at ``address`` and forwards operators' connections. ``leader`` is as in
+    ``ForwardedConnection``.
     """
     acquiring = asyncio.create_task(lease.acquire())
     await asyncio.wait((acquiring, stopped), timeout=_AT_ONCE, return_when=asyncio.FIRST_COMPLETED)
@@ -32,10 +33,10 @@ async def until_leading(
 
 
 class ForwardedConnection(ChannelHandler):
-    """An operator's connection. Every message goes on unchanged, in both directions."""
+    """An operator's connection, whose messages are relayed unchanged to and from the leader."""
 
     def __init__(self, network: Network, leader: Callable[[], str | None]) -> None:
-        """``leader`` returns the address of the leading coordinator; None if it is not known."""
+        """``leader`` returns the address of the leader, or None if it is unknown."""
         self._network = network
         self._leader = leader
         self._operator: Channel | None = None
@@ -44,12 +45,12 @@ class ForwardedConnection(ChannelHandler):
         self._connecting: asyncio.Task[None] | None = None
 
     def opened(self, channel: Channel) -> None:
-        """Connect to the leading coordinator."""
+        """Connect to the leader."""
         self._operator = channel
         self._connecting = asyncio.get_running_loop().create_task(self._connect(channel))
 
     def received(self, message: Buffer) -> None:
-        """Pass on a request."""
+        """Forward a request to the leader."""
         if self._leading is not None:
             self._leading.send(message)
         elif len(self._pending) < MOST_PENDING:
@@ -69,7 +70,7 @@ class ForwardedConnection(ChannelHandler):
         address = self._leader()
         try:
             if address is None:
-                raise PeerUnavailable("no coordinator leads")
+                raise PeerUnavailable("no coordinator is the leader")
             leading = await self._network.connect(address, _Answers(operator))
         except PeerUnavailable:
             operator.close()
@@ -81,7 +82,7 @@ class ForwardedConnection(ChannelHandler):
 
 
 class _Answers(ChannelHandler):
-    """The connection to the leading coordinator."""
+    """The connection to the leader, whose responses are relayed to the operator."""
 
     def __init__(self, operator: Channel) -> None:
         self._operator = operator
@@ -90,7 +91,7 @@ class _Answers(ChannelHandler):
         """Nothing to do."""
 
     def received(self, message: Buffer) -> None:
-        """Pass on an answer."""
+        """Forward a response to the operator."""
         self._operator.send(message)
 
     def closed(self) -> None:

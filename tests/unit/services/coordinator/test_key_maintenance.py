@@ -265,7 +265,7 @@ def test_an_unexpected_answer_is_refused(asked: type[Request], answer: Answer) -
         world = await World().found()
         await world.key(scheduled=False)
         module = Other({AttestDue: DueAttested((b"",)), asked: answer})
-        with pytest.raises(FormatError, match="unexpected answer"):
+        with pytest.raises(FormatError, match="unexpected response"):
             await KeySweeper(world.repository, world.repository, [module], world.report).sweep()
 
     simulate(scenario, seed=1)

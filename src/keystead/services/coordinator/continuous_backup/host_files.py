@@ -1,4 +1,7 @@
-"""Reads what a restore needs beside the journal: the domain's documents and the sealed registers."""
+"""Reads the files that a restore needs besides the journal: domain documents and sealed stores.
+
+The sealed stores are the identity store and the key store registry.
+"""
 
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -16,11 +19,11 @@ REGISTER_ROLES: Final[Mapping[str, str]] = {
     shared_register.CREDENTIALS: "authentication",
     shared_register.KEY_STORES: "keystores",
 }
-"""The role that keeps each register in its directory."""
+"""The service in whose directory each sealed store is located."""
 
 
 class HostFiles:
-    """The files of one data directory, as far as the coordinator can read them. Methods raise OSError, Refusal."""
+    """The files of one data directory that the coordinator can read. Methods raise OSError, Refusal."""
 
     def __init__(
         self,
@@ -30,7 +33,7 @@ class HostFiles:
         register_source: Database | Path,
         open_disk: Callable[[Path], Disk],
     ) -> None:
-        """``register_source`` is the database if hosts share registers, or else a folder with one for each role."""
+        """``store_source`` is the shared database, or else a directory with a subdirectory for each service."""
         self._data = data
         self._documents = documents
         self._document_disk = open_disk(documents)
@@ -55,7 +58,7 @@ class HostFiles:
         return self._document_disk.read(domain_directory.INSTALLING)
 
     async def read_registers(self) -> dict[str, bytes]:
-        """Return the sealed registers of the roles that this host has; also raises RepositoryUnavailable."""
+        """Return the sealed stores of this host's services; also raises RepositoryUnavailable."""
         names = [name for name, role in REGISTER_ROLES.items() if (self._data / role).is_dir()]
         return {name: sealed for name in names if (sealed := await self._read_register(name)) is not None}
 
@@ -64,7 +67,7 @@ class HostFiles:
             return await shared_register.newest(self._register_source, name)
         folder = self._register_source / REGISTER_ROLES[name]
         sealed = self._open_disk(folder).read(sealed_file(name))
-        # There is no register of key stores before the first key store, but there always are users.
+        # The key store registry is created with the first key store, but the identity store always exists.
         if sealed is None and (name == shared_register.CREDENTIALS or not folder.is_dir()):
             raise FormatError(f"there is no file {folder / sealed_file(name)}")
         return sealed

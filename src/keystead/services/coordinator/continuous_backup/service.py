@@ -1,4 +1,4 @@
-"""Runs a shipper while the coordinator's directory has settings for one, and reports how it is doing."""
+"""Runs the continuous backup while the coordinator's directory has settings for it, and reports its status."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
@@ -88,7 +88,7 @@ class ContinuousBackup:
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     def _read_complete_at(self) -> int:
-        """Return when the target last had everything, so that a restart does not hide how far behind it is."""
+        """Return when the target was last up to date, so that a restart does not hide the backup's lag."""
         content = self._read(state_files.PROGRESS) or b""
         try:
             return state_files.decode_state_file(state_files.PROGRESS, content, Progress).complete_at
@@ -96,7 +96,7 @@ class ContinuousBackup:
             return self._clock.now()
 
     def _read(self, name: str) -> bytes | None:
-        """Return a file's content. One that cannot be read counts as damaged, which is reported, and not as missing."""
+        """Return a file's content. An unreadable file counts as damaged, which is reported, rather than as missing."""
         try:
             return self._disk.read(name)
         except OSError:

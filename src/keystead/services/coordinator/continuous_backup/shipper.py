@@ -32,7 +32,7 @@ T = TypeVar("T")
 HEARTBEAT_INTERVAL_MS: Final = 60_000
 """An idle host writes an empty segment this often, so that a restore can tell an idle host from missing segments."""
 BATCH_BYTES: Final = 8 * 1024 * 1024
-"""Once a segment has this much of entries, or of documents, the rest goes into the next one."""
+"""Once a segment has this many bytes of entries or of documents, the rest goes into the next segment."""
 
 
 class ShipperContext(msgspec.Struct, frozen=True, kw_only=True):
@@ -66,11 +66,11 @@ class Shipper:
         if stored is not None and stored.stream_id == stream_id:
             self._progress = replace(stored, settings_written=settings.written)
         self.complete_at = self._progress.complete_at
-        """When the target last had everything, in milliseconds since the Unix epoch."""
+        """When the target was last up to date, in milliseconds since the Unix epoch."""
         self.needs_full_backup = False
-        """Whether the last full backup and the target together no longer reach the present."""
+        """Whether the last full backup plus the target can no longer restore the current state."""
         self.was_rolled_back = False
-        """Whether the target showed that users or the domain went back in time, after the last full backup."""
+        """Whether the target showed a rollback of users or of the domain since the last full backup."""
         self._is_synchronized = False
         self._has_reported_loss = False
         self._rollback_found = False
@@ -81,7 +81,7 @@ class Shipper:
         """The last shipped content of the files that change in place."""
 
     async def ship(self) -> bool:
-        """Write a segment if one is due; return whether the target has everything now.
+        """Write a segment if one is due; return whether the target is now up to date.
 
         Raises KeysteadError and OSError. The next call then starts by reading the target again.
         """
@@ -145,13 +145,13 @@ class Shipper:
         self._last, self._shipped_files = newest if is_continued else None, {}
         self._next_number = max(own.number, 0 if newest is None else newest.link.number) + 1
         taken = set(numbers)
-        while self._next_number in taken:  # by files that are not authentic, which are never replaced either
+        while self._next_number in taken:  # skip forged or damaged files, which are never overwritten
             self._next_number += 1
 
     async def _is_newer_than_host(self, segment: Segment) -> bool:
-        """Whether a segment that this host does not remember has users, key stores or a domain that it lacks."""
+        """Whether a segment unknown to this host has newer users, key stores or domain documents than the host."""
         own = self._progress
-        # A crash loses the progress of one segment at most. If more are unknown, the host's files are from back then,
+        # A crash loses the progress of one segment at most. If more are unknown, the host's files are an old snapshot,
         # even if new changes have raised their generations since.
         is_snapshot = own.segment != NO_SEGMENT and segment.previous.number > own.segment.number
         generations = own.generations if is_snapshot else _list_generations(await self._files.read_registers())
@@ -201,7 +201,7 @@ class Shipper:
         )
 
     async def _add_files(self, segment: Segment) -> Segment:
-        """Add the changed files. They are read after the entries, so that they have the domain keys that these use."""
+        """Add the changed files. Reading them after the entries ensures they have every domain key the entries use."""
         version, documents, is_complete = self._read_documents(segment.domain_version)
         registers = self._select_changed(await self._files.read_registers()) if is_complete else {}
         return replace(

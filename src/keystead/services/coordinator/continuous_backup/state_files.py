@@ -25,7 +25,7 @@ HOST_ONLY_FILES: Final = frozenset({SETTINGS, PROGRESS, LAST_FULL_BACKUP})
 
 @dataclass(frozen=True)
 class S3Settings:
-    """How to reach a bucket."""
+    """The endpoint and credentials of an S3 bucket."""
 
     access_key_id: str
     secret_access_key: str = field(repr=False)
@@ -33,7 +33,7 @@ class S3Settings:
     endpoint: str | None = None
     """None for Amazon S3."""
     ca_bundle: str | None = None
-    """PEM file with the authorities of the endpoint's certificate; None for the usual ones."""
+    """PEM file with the CA certificates for the endpoint; None for the default trust store."""
 
 
 @dataclass(frozen=True)
@@ -47,7 +47,7 @@ class BackupSettings:
     written: int
     """When the command wrote these settings, in milliseconds since the Unix epoch."""
     register_copies: str | None = None
-    """Folder with a subfolder for each role that copies its register there; None to read the roles' own files."""
+    """Directory to which each service copies its sealed store, in a subdirectory; None to read the originals."""
 
 
 class Progress(msgspec.Struct, frozen=True):
@@ -56,16 +56,16 @@ class Progress(msgspec.Struct, frozen=True):
     stream_id: str
     segment: SegmentLink
     complete_at: int
-    """When the target last had everything."""
+    """When the target was last up to date."""
     settings_written: int
     """Identifies the settings that were used, for the command that waits for them to work."""
     generations: dict[str, int] = {}
-    """The generation of each register in the chain up to that segment."""
+    """The generation of each sealed store in the chain up to that segment."""
 
 
 @dataclass(frozen=True)
 class RestoreStart:
-    """What a restore needs to find and open the changes after a full backup."""
+    """The key and position that a restore needs to read the changes after a full backup."""
 
     stream_key: StreamKey = field(repr=False)
     segment: SegmentLink
@@ -73,7 +73,7 @@ class RestoreStart:
 
 
 class FullBackupRecord(msgspec.Struct, frozen=True):
-    """What the last full backup of this host depends on."""
+    """The journal position and the keys that the last full backup of this host depends on."""
 
     stream_id: str
     taken: int
@@ -82,7 +82,7 @@ class FullBackupRecord(msgspec.Struct, frozen=True):
     register_keys: dict[str, bytes]
 
     def has_current_keys(self, state: DomainState, registers: Mapping[str, bytes]) -> bool:
-        """Whether the files in the backup still work with this domain and these sealed registers."""
+        """Whether the files in the backup still work with this domain and these sealed stores."""
         has_register_keys = list_register_keys(registers).items() <= self.register_keys.items()
         return has_register_keys and self.domain_parts <= list_domain_parts(state)
 
@@ -95,7 +95,7 @@ def list_domain_parts(state: DomainState) -> frozenset[str]:
 
 
 def list_register_keys(registers: Mapping[str, bytes]) -> dict[str, bytes]:
-    """Return the id of the key of each sealed register; raises FormatError."""
+    """Return the ID of the sealing key of each sealed store; raises FormatError."""
     return {name: parse_header(sealed).key_id for name, sealed in registers.items()}
 
 

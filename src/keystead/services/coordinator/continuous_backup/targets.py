@@ -17,7 +17,7 @@ _SEGMENT_NAME: Final = re.compile(r"([0-9]{16})\.segment")
 
 
 class Target(Protocol):
-    """The folder of one stream. All methods block, and raise OSError or PeerUnavailable."""
+    """The directory of one backup stream. All methods block, and raise OSError or PeerUnavailable."""
 
     def list_names(self, after: str) -> Iterable[str]:
         """Return the names of the files that sort after this one, in any order."""
@@ -33,10 +33,10 @@ class Target(Protocol):
 
 
 class DirectoryTarget:
-    """A folder on another disk or on a network file system."""
+    """A directory on another disk or on a network file system."""
 
     def __init__(self, folder: Path, open_disk: Callable[[Path], Disk]) -> None:
-        """The folder is never created here: if it is missing, its file system is probably not mounted."""
+        """The directory is never created here: if it is missing, its file system is probably not mounted."""
         self._folder = folder
         self._disk = open_disk(folder)
 
@@ -79,7 +79,7 @@ class SegmentStore:
         self._stream_key = stream_key
 
     def list_numbers(self, after: int) -> list[int]:
-        """Return the numbers after this one that are taken, in ascending order. The files may be anything."""
+        """Return the segment numbers in use above ``after``, in ascending order. The files are not verified."""
         matches = map(_SEGMENT_NAME.fullmatch, self._target.list_names(format_segment_name(after)))
         return sorted(number for match in matches if match and (number := int(match[1])) > after)
 

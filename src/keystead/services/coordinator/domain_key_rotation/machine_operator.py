@@ -13,7 +13,6 @@ from keystead.transport.frame_client import FrameClient
 from keystead.transport.session_keeper import OperatorIdentity
 
 VALID: Final = 600_000
-"""Milliseconds until a request expires."""
 _NONCE: Final = 16
 
 
@@ -35,10 +34,10 @@ class MachineOperator:
         self._randomness = randomness
 
     async def change(self, change: DomainChange) -> None:
-        """Submit a token with this change of the newest state.
+        """Submit a domain token that applies this change to the newest state.
 
-        Raises QuorumNotMet if the rules require other signatures, PeerUnavailable if no module can make the token, and
-        what ``Coordinator.install`` raises.
+        Raises QuorumNotMet if the rules require other signatures, PeerUnavailable if no module can create the token,
+        and the errors of ``Coordinator.install``.
         """
         state, position = self._coordinator.ledger.newest
         me = self._identity.operator

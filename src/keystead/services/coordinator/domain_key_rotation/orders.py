@@ -1,4 +1,4 @@
-"""Executes operators' orders about rotations, reports their status, and collects usage figures from modules."""
+"""Executes operators' rotation orders, reports the rotation status, and collects domain key usage from modules."""
 
 import asyncio
 from collections.abc import Callable
@@ -19,7 +19,6 @@ from keystead.transport.frame_client import FrameClient
 from keystead.transport.module_client import ModuleClient
 
 COUNTING: Final = 5.0
-"""Seconds between two collections of usage figures."""
 
 
 class RotationHandler:
@@ -81,13 +80,13 @@ class RotationHandler:
         )
 
     async def count(self) -> None:
-        """Collect the usage figures of all modules until cancelled."""
+        """Collect the domain key usage of all modules until cancelled."""
         while True:
             for module in self._frame_client.modules:
                 try:
                     await self._count(module)
                 except (KeysteadError, TimeoutError):
-                    continue  # the next answer includes this one: modules report totals since their start
+                    continue  # the next response includes this one: modules report totals since their start
             await asyncio.sleep(COUNTING)
 
     async def _count(self, module: ModuleClient) -> None:
@@ -98,7 +97,7 @@ class RotationHandler:
 
     def _authentic(self, request: coordination.OrderRotation) -> coordination.RotationOrder:
         state, _ = self._ledger.newest
-        operator = state.governor_or_carrier(OperatorId(request.operator), "who orders")
+        operator = state.governor_or_carrier(OperatorId(request.operator), "the signer of the order")
         order = coordination.verify_order(request, operator.public)
         if order.domain != state.domain:
             raise WrongDomain("the order is for another domain")

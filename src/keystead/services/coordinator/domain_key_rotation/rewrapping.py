@@ -18,13 +18,12 @@ from keystead.identifiers import DomainKeyId, KeyId
 from keystead.transport.frame_client import FrameClient
 
 _WINDOW: Final = 1.0
-"""Seconds over which the speed is measured."""
 KEYS_WHILE_BUSY: Final = 32
 """Keys per frame while customers use the modules. Delays their requests by one or two milliseconds at most."""
 KEYS_WHILE_IDLE: Final = 128
 """Keys per frame while the modules are idle. Delays the next customer's request by a few milliseconds, once."""
 IDLE_AFTER: Final = 1.0
-"""Seconds without customers' requests after which modules count as idle."""
+"""Modules count as idle after this long without a customer's request."""
 KEYS_PER_LISTING: Final = 1024
 """Keys to list at once, because each listing has a fixed cost."""
 FIRST: Final = KeyId("")
@@ -32,16 +31,16 @@ FIRST: Final = KeyId("")
 _AHEAD: Final = 16
 """Maximum number of pages that wait to be stored. Limits memory use and the size of transactions."""
 _WORKERS: Final = 3
-"""Workers for each module: one waits for the module, one is ready, and one processes a response."""
+"""One worker waits for the module, one is ready, and one processes a response."""
 _YIELD: Final = 4
-"""How long a module rests after a frame while customers use any module, as a multiple of the frame's duration.
+"""Delay after a frame while customers use any module, as a multiple of the frame's duration.
 
-Idle modules rest as well, because they may share the host's processors with busy ones.
+The delay applies to idle modules too, because they may share the host's CPUs with busy ones.
 """
 _NAMED: Final = 8
-"""Maximum number of refused keys to name in the status."""
+"""Maximum number of rejected keys to name in the status."""
 _RECENT: Final = 0.1
-"""Seconds for which customers count as present after their last request."""
+"""Modules count as busy for this long after a customer's request."""
 
 
 class Pace:
@@ -51,7 +50,7 @@ class Pace:
         self.limit = 0
         """Maximum number of keys per second; 0 for no limit."""
         self.left = 0
-        """Keys that remain, as far as known."""
+        """The number of keys still to rewrap, as far as known."""
         self._clock = clock
         self._free_at = 0.0
         self._recent: deque[tuple[float, int]] = deque()
@@ -85,17 +84,17 @@ class Pace:
 
 
 def keys_of_frame(calm: float) -> int:
-    """Return the size of the next frame, given the seconds since the last customers' request."""
+    """Return the number of keys for the next frame, given the time since the last customer request."""
     return KEYS_WHILE_IDLE if calm >= IDLE_AFTER else KEYS_WHILE_BUSY
 
 
 class KeyPages:
-    """Lists keys as they are needed. Used on the event loop."""
+    """Lists the keys to rewrap on demand, page by page. Used on the event loop."""
 
     def __init__(
         self, reader: repository.RemainingKeysReader, domain_key: DomainKeyId, may_continue: Callable[[], bool]
     ) -> None:
-        """``may_continue`` tells whether the pass may continue."""
+        """``may_continue`` returns whether the pass may continue."""
         self._reader = reader
         self._may_go_on = may_continue
         self._domain_key = domain_key
@@ -105,7 +104,7 @@ class KeyPages:
         self._ended = False
 
     async def next(self, most: int) -> list[repository.ListedKey]:
-        """Return up to ``most`` keys; an empty list after the last one, or when the pass must stop."""
+        """Return up to ``limit`` keys; an empty list after the last one, or when the pass must stop."""
         async with self._turn:
             if not self._may_go_on():
                 return []
@@ -139,10 +138,10 @@ class RewrapStorage:
         await self._waiting.put(None)
 
     async def run(self) -> None:
-        """Store pages until the end; raises RepositoryError.
+        """Store pages until the pass ends; raises RepositoryError.
 
-        Customers' changes need the same database lock. So if other writers waited during a transaction, the database is
-        left idle for the same time: SQLite retries before twice that time is over.
+        Customers' changes need the same database lock. If other writers waited during a transaction, the database is
+        therefore left idle for as long as the transaction took: SQLite retries before twice that time has passed.
         """
         may_continue = True
         while may_continue:
@@ -198,11 +197,10 @@ class Rewrapper:
         self.pace = pace
         """Progress and rate limit."""
         self.refused = 0
-        """Records that modules refused in the current pass."""
+        """Number of records that modules rejected in the current pass."""
         self.refused_keys: tuple[KeyId, ...] = ()
-        """The ids of the first refused keys."""
+        """The IDs of the first rejected keys."""
         self._begun = -inf
-        """When the current pass started."""
         self._had_customers = -inf
         """When a module last reported customers' requests."""
 
@@ -216,8 +214,8 @@ class Rewrapper:
     async def run_pass(self, rotation: int, old: Sequence[DomainKeyId], may_continue: Callable[[], bool]) -> None:
         """List all records under these domain keys once, and rewrap them while ``may_continue`` allows it.
 
-        Keys that change in the meantime are left for the next pass. Raises RepositoryError, PeerUnavailable, and what a
-        module refuses a frame with; everything stored before remains.
+        Keys that change in the meantime are left for the next pass. Raises RepositoryError, PeerUnavailable, and the
+        error with which a module rejects a frame; records that were already stored remain.
         """
         # In a task of its own, because Python 3.11 counts a failed TaskGroup as a cancellation of the task that waited
         # for it: the caller's next timeout would end the caller.
@@ -263,7 +261,7 @@ class Rewrapper:
         return self._clock.monotonic() - since
 
     async def _rewrap(self, page: Sequence[repository.ListedKey], turns: asyncio.Semaphore) -> tuple[RewrappedKey, ...]:
-        """Have a module rewrap a page, and let it rest afterwards while customers are present."""
+        """Have a module rewrap a page, and delay its next frame while customers are using the modules."""
         content = encode_rewrap(tuple([record.resting for record in page]))
         await turns.acquire()
         rest = 0.0

@@ -34,7 +34,7 @@ from keystead.services.coordinator.installation.coordinator import Coordinator, 
 from keystead.services.coordinator.installation.ledger import Entry
 
 CHECK_INTERVAL: Final = 1.0
-"""Seconds between two checks for changes that nothing signals, such as time and remaining keys."""
+"""Polling detects changes that nothing signals, such as elapsed time and the number of remaining keys."""
 
 
 class RotationRepositories(msgspec.Struct, frozen=True, kw_only=True):
@@ -153,9 +153,9 @@ class Rotator:
         self._wake.set()
 
     async def change(self, change: Callable[[Rotation], Rotation]) -> None:
-        """Store a change of the latest rotation.
+        """Apply ``change`` to the latest rotation and store the result.
 
-        Raises what ``change`` raises, and ConflictError if another writer was first.
+        Raises the errors of ``change``, and ConflictError if another writer changed the rotation first.
         """
         async with self._lock:
             before = await self._rotations.newest()
@@ -333,7 +333,7 @@ class Rotator:
         self._rewrapper.pace.left = self.remaining.live
 
     def _report_trouble(self) -> None:
-        """Report a new reason for being stuck."""
+        """Log why the rotation is blocked, if the reason has changed."""
         if self._reason and self._reason != self.trouble:
             self._report("rotation_waits", why=self._reason)
         self.trouble = self._reason

@@ -23,7 +23,7 @@ class Reporter(Protocol):
 
 
 class DocumentWriter(Protocol):
-    """The documents of the domain, which every role can read. Changes are durable when a method returns."""
+    """Publishes the domain documents, which every service can read. Changes are durable when a method returns."""
 
     def begin(self, token: bytes) -> None:
         """Publish the token that is being installed, in place of the one before it."""
@@ -38,8 +38,8 @@ class DocumentWriter(Protocol):
 class Coordinator:
     """The only writer of the ledger. Used on the event loop; a lock serializes changes of the ledger.
 
-    ``install`` accepts a token. The installers then deliver it to the modules, and report their answers by
-    ``promised``, ``member_installed`` and ``released``, which advance the installation.
+    ``install`` accepts a token. The installers then deliver it to the modules, and report the responses through
+    ``record_promise``, ``record_installation`` and ``record_release``, which advance the installation.
     """
 
     def __init__(
@@ -77,9 +77,9 @@ class Coordinator:
     async def install(self, request: Install, reported: Collection[installation.ChainPosition]) -> int:
         """Accept a submitted token and start its installation; return its version.
 
-        The installation continues whatever happens to the caller. Submitting the same token again is harmless.
-        ``reported`` has what modules say that they have installed. Raises UnknownOperator, NotPermitted,
-        SignatureError, InstallationDenied, and what ``succession.accept`` raises.
+        The installation continues even if the caller is cancelled. Submitting the same token again is harmless.
+        ``reported`` has the positions that modules report as installed. Raises UnknownOperator, NotPermitted,
+        SignatureError, InstallationDenied, and the errors of ``succession.accept``.
         """
         # If the operator disconnects after the decision is stored, the ledger must still get the token.
         return await asyncio.shield(self._install(request, reported))
@@ -222,14 +222,14 @@ class Coordinator:
             self._notify()
 
     def reject_newcomer_keys(self, position: installation.ChainPosition, sealed: bytes) -> None:
-        """Ask another member for the keys, because the newcomer refused these."""
+        """Discard domain keys that the new member rejected, so that they are requested from another member."""
         entry = self.ledger.in_flight
         if entry is not None and entry.position == position and entry.newcomer_keys == sealed:
             entry.newcomer_keys = b""
             self._notify()
 
     async def newcomer_ready(self, member: ModuleId, position: installation.ChainPosition) -> None:
-        """Record that a newcomer has the domain keys of the token in flight. The next one gets them then."""
+        """Record that a new member has the domain keys of the token in flight, so that the next one can get them."""
         async with self._lock:
             entry = self.ledger.in_flight
             if entry is not None and entry.position == position:
@@ -238,7 +238,7 @@ class Coordinator:
                 await self._advance()
 
     async def until_installed(self, version: int) -> installation.ChainPosition:
-        """Wait until all members have this version or a later one, and return what they have."""
+        """Wait until all members have installed this version or a later one, and return its position."""
         changed = asyncio.Event()
         self.watch(changed.set)
         try:

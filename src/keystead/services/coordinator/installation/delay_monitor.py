@@ -12,7 +12,6 @@ from keystead.core.protocols.coordination import Status
 DELAYED: Final = "installation_delayed"
 ENDED: Final = "installation_delay_ended"
 INTERVAL: Final = 1.0
-"""Seconds between two checks."""
 
 
 class AwaitedMember(msgspec.Struct, frozen=True):
@@ -28,7 +27,7 @@ class AwaitedMember(msgspec.Struct, frozen=True):
 
 
 class DelayNotice(msgspec.Struct, frozen=True):
-    """The notice in the log and in webhooks. Contains only names and public ids."""
+    """The notice about a delayed installation, for the log and for webhooks. Contains only names and public IDs."""
 
     event: Literal["installation_delayed", "installation_delay_ended"]
     domain: str
@@ -40,7 +39,7 @@ class DelayNotice(msgspec.Struct, frozen=True):
 
 
 def find_delay(status: Status, now: int, patience: int) -> DelayNotice | None:
-    """Return a notice if an installation takes longer than ``patience`` milliseconds, else None."""
+    """Return a notice if an installation has taken longer than ``delay_threshold_ms``, else None."""
     if status.in_flight is None or status.begun is None or now - status.begun < patience:
         return None
     awaited = tuple(
@@ -57,7 +56,7 @@ def delay_ended(previous: DelayNotice) -> DelayNotice:
 
 
 def is_news(notice: DelayNotice, previous: DelayNotice | None) -> bool:
-    """Whether the notice differs from the last one in version, stage, members or their trouble."""
+    """Whether the notice differs from the last one in version, stage, members or their problems."""
     return previous is None or _content(notice) != _content(previous)
 
 
@@ -66,14 +65,14 @@ def _content(notice: DelayNotice) -> tuple[object, ...]:
 
 
 class DelayMetrics(Protocol):
-    """Records the figures for monitoring."""
+    """Records the metrics of installations."""
 
     def observe(self, status: Status, delayed: DelayNotice | None) -> None:
-        """Set the figures from the current status."""
+        """Update the metrics from the current status."""
 
 
 class DelayMonitor:
-    """Checks the status on the event loop. It cannot delay an installation."""
+    """Polls the domain status on the event loop and reports delayed installations. It never blocks an installation."""
 
     def __init__(
         self,
@@ -83,7 +82,7 @@ class DelayMonitor:
         clock: Clock,
         patience: int,
     ) -> None:
-        """``publish`` publishes a notice and must not block; ``patience`` is in milliseconds."""
+        """``publish`` sends a notice and must not block."""
         self._status = status
         self._publish = publish
         self._meter = meter

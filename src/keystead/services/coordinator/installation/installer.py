@@ -18,11 +18,10 @@ from keystead.services.coordinator.installation.ledger import Delivery
 from keystead.transport.module_connection import ModuleConnection
 
 PATIENCE: Final = 1.0
-"""Seconds in which a module must send its greeting or answer a ping."""
+"""Time in which a module must send its greeting or respond to a ping."""
 SILENCE: Final = 3.0
-"""Seconds without activity after which the module is pinged."""
+"""The module is pinged after this long without activity."""
 CALL_DEADLINE: Final = 5.0
-"""Seconds in which a module must answer a call."""
 
 
 class Installer:
@@ -111,7 +110,7 @@ class Installer:
         self.position = ChainPosition(greeting.version, greeting.token_hash)
 
     async def _step(self, connection: ModuleConnection, greeting: messages.Greeting) -> None:
-        """Send the module what it needs next, or wait for a change."""
+        """Send the module its next message, or wait for a change of the ledger."""
         self._wake.clear()
         ledger = self._coordinator.ledger
         if self.position is not None:

@@ -1,4 +1,4 @@
-"""The coordinator's verified chain of domain tokens, and what each module needs next."""
+"""The coordinator's verified chain of domain tokens, and the next message that each module needs."""
 
 from collections.abc import Iterable
 from typing import TypeAlias
@@ -160,7 +160,7 @@ class Entry(msgspec.Struct, kw_only=True):
         return None
 
     def delivery_to(self, member: ModuleId, abandonment_proof: release.AbandonmentProof | None) -> Delivery | None:
-        """Return what to send to a member that has installed the predecessor; None if it must wait."""
+        """Return the next message for a member that has installed the predecessor; None if it must wait."""
         if self.stage is not InstallationStage.INSTALLED and member not in release.possible_installers(
             self.predecessor, self.successor
         ):
@@ -176,7 +176,7 @@ class Entry(msgspec.Struct, kw_only=True):
         return None
 
     def follow_up_to(self, member: ModuleId) -> Delivery | None:
-        """Return what else to ask of a member that has installed this token; None if nothing."""
+        """Return any further message for a member that has installed this token; None if there is none."""
         if self.abandonment and not self.statement:
             return messages.Ingest(self.successor.encoded, ())  # modules that released the token need its statement
         if member in self.remaining - self.promises.keys():

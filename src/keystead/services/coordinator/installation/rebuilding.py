@@ -39,7 +39,7 @@ async def rebuild(
     clock: Clock,
     report: Reporter,
 ) -> None:
-    """Store what the repository lacks, before a coordinator reads it. Can be repeated after a crash.
+    """Store the tokens that the repository lacks, before a coordinator reads it. Safe to repeat after a crash.
 
     ``ledger`` must start at the pinned genesis, and cannot be used afterwards. Invalid documents are reported and
     ignored. Raises RepositoryUnavailable.

@@ -1,4 +1,4 @@
-"""Decides what happens to a submitted token, from its signature and the ledger. Changes nothing."""
+"""Decides whether to accept a submitted token, from its signature and the ledger. Has no side effects."""
 
 from collections.abc import Collection
 from typing import Final
@@ -37,10 +37,10 @@ class EvaluatedSubmission(msgspec.Struct, frozen=True):
 def evaluate_submission(
     ledger: Ledger, request: Install, reported: Collection[ChainPosition], now: int
 ) -> EvaluatedSubmission:
-    """Decide about a submitted token.
+    """Decide whether to accept a submitted token.
 
-    ``reported`` has what modules say that they have installed. Raises UnknownOperator, NotPermitted, SignatureError,
-    FormatError.
+    ``reported`` has the positions that modules report as installed. Raises UnknownOperator, NotPermitted,
+    SignatureError, FormatError.
     """
     state, _ = ledger.newest
     submitter = state.governor_or_carrier(OperatorId(request.submitter), "the submitter")
