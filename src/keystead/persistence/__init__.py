@@ -1,1 +1,1 @@
-"""Databases and files: what several processes share, and what one keeps for itself."""
+"""Persistent storage: the SQL database that services share, and the files that a single service owns."""

@@ -43,7 +43,7 @@ _COLUMNS: Final = "SELECT name FROM pragma_table_info(?)"
 _PRIMARY_KEY: Final = "SELECT name FROM pragma_table_info(?) WHERE pk > 0 ORDER BY pk"
 _FOR_A_NEW_FILE: Final = """
 PRAGMA journal_mode = DELETE;  -- then the copy needs no log file beside it
-PRAGMA journal_mode = OFF;  -- whoever is interrupted starts again with a new file
+PRAGMA journal_mode = OFF;  -- an interrupted copy starts again with a new file
 PRAGMA synchronous = OFF;
 PRAGMA cache_size = -65536;  -- KiB
 """
@@ -56,9 +56,9 @@ _FORGET_LEVEL: Final = "DELETE FROM alembic_version"
 
 
 async def move_to_postgresql(source: Path, url: str) -> int:
-    """Copy everything in one transaction, and return the number of keys.
+    """Copy a SQLite repository to PostgreSQL in one transaction, and return the number of keys.
 
-    Nobody may write to the source meanwhile. Raises ForbiddenError if the target has a repository already,
+    No process may write to the source meanwhile. Raises ForbiddenError if the target already has a repository,
     OperatorError, RepositoryUnavailable.
     """
     await postgresql.upgrade(url)
@@ -77,11 +77,11 @@ async def move_to_postgresql(source: Path, url: str) -> int:
 
 
 async def copy_to_sqlite(url: str, target: Path) -> None:
-    """Copy one state of the database to a file, which must be empty, while others go on writing.
+    """Copy a snapshot of the database to an empty SQLite file, while other processes continue to write.
 
-    Rows are written in the order in which SQLite keeps them. In that of the server, which follows the last changes,
-    they would belong all over the file. If this fails, the file is unusable. Raises OperatorError,
-    RepositoryUnavailable, and OSError if the file cannot be written.
+    Rows are written in primary key order, as SQLite stores them; the server's own order would scatter writes all over
+    the file. If the copy fails, the file is unusable. Raises OperatorError, RepositoryUnavailable, and OSError if the
+    file cannot be written.
     """
     sqlite.upgrade(target)
     with closing(sqlite3.connect(target)) as writing:
@@ -101,7 +101,7 @@ async def copy_to_sqlite(url: str, target: Path) -> None:
 
 @asynccontextmanager
 async def _transaction(url: str) -> AsyncIterator[postgresql.Connection]:
-    """Open a transaction that sees one state; raises RepositoryUnavailable."""
+    """Open a transaction that sees a single snapshot; raises RepositoryUnavailable."""
     connection = await postgresql.connected(url)
     try:
         async with connection.transaction(isolation="repeatable_read"):

@@ -1,7 +1,7 @@
-"""The port of the SQL database that the processes of an installation share. ``engine`` opens it.
+"""The interface of the SQL database that the services of an installation share. ``engine`` opens it.
 
-Statements are written once, in the SQL that SQLite and PostgreSQL have in common, with question marks for values.
-``postgresql`` translates the few words that differ.
+Statements are written once, in the SQL that SQLite and PostgreSQL have in common, with question marks as placeholders.
+``postgresql`` translates the few keywords that differ.
 """
 
 from collections.abc import Awaitable, Callable, Coroutine, Hashable, Sequence
@@ -22,7 +22,7 @@ class ConstraintViolation(RepositoryUnavailable):
 
 
 class Transaction(Protocol):
-    """A transaction that is open. Other transactions see none of its changes, or all."""
+    """An open transaction. Other transactions see either all of its changes or none."""
 
     async def execute(self, statement: str, values: Sequence[Value] = ()) -> int:
         """Run a statement and return how many rows it changed; raises ConstraintViolation."""
@@ -30,22 +30,25 @@ class Transaction(Protocol):
     async def execute_all(self, statements: Sequence[Statement]) -> list[int]:
         """Run several statements, and return how many rows each changed; raises ConstraintViolation.
 
-        They take one round trip to a server, in no certain order. So none may depend on another, or change its rows.
+        They are sent in one round trip and run in no defined order, so none may depend on another or change the same
+        rows.
         """
 
     async def fetch(self, statement: str, values: Sequence[Value] = ()) -> Rows:
         """Return the rows of a query."""
 
     async def fetch_locked(self, statement: str, values: Sequence[Value] = ()) -> Rows:
-        """Return the rows of a query on one table, which nobody else can change before this transaction ends."""
+        """Return the rows of a query on one table, and lock them against changes until this transaction ends."""
 
     def others_wait(self) -> bool:
         """Whether other processes may be waiting until this transaction ends."""
 
 
 Work: TypeAlias = Callable[[Transaction], Coroutine[Any, Any, T]]
-"""One caller's work in a transaction. If it raises, its changes are undone. It awaits nothing but the transaction, and
-may run again after a failure."""
+"""A function that runs in a transaction. If it raises, its changes are rolled back.
+
+It must await nothing but the transaction, and may be retried after a failure.
+"""
 
 
 class Queries(Protocol):
@@ -56,20 +59,20 @@ class Queries(Protocol):
 
 
 class Database(Queries, Protocol):
-    """A shared database. Every method may raise RepositoryUnavailable, whose text has no values."""
+    """A shared database. Every method may raise RepositoryUnavailable, whose message contains no stored values."""
 
     async def scan(self, statement: str, values: Sequence[Value] = ()) -> Rows:
-        """Like ``fetch``, for queries that may take long: the event loop serves others meanwhile."""
+        """Run a potentially slow query like ``fetch``, without blocking the event loop."""
 
     def write(self, work: Work[T], contended: Hashable = None) -> Awaitable[T]:
-        """Run work in a transaction, and return its result once it is durable, whatever happens to the process.
+        """Run ``work`` in a transaction, and return its result once it is durable; raises the errors of ``work``.
 
-        ``contended`` names a row that this work changes and much other work too, so that it does not wait for each
-        other's commit. Raises what the work raised.
+        ``contended`` names a row that many concurrent writes change. Those writes share a transaction instead of
+        waiting for each other's commits.
         """
 
     async def replicas_behind(self) -> list[str]:
-        """Return the replicas that lack changes from before this call, or are away."""
+        """Return the replicas that are unreachable or lack changes from before this call."""
 
     async def close(self) -> None:
         """Finish the submitted work, and close all connections. Nothing may be submitted afterwards."""

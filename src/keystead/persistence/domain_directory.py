@@ -1,9 +1,9 @@
-"""The genesis and the domain tokens, as files that every role of a host can read.
+"""The genesis and the domain tokens, as files that every service of a host can read.
 
-Readers do not trust the writer. They start from the domain id that their own configuration pins, and verify each token
-and the promises beside it, as a module does (``core.domain.succession``). So nobody accepts a token that a quorum
-signed but that no member may install. A module that was away, and a coordinator that lost its database, recover from
-these files alone.
+Readers do not trust the writer. They start from the domain ID that their own configuration pins, and verify each token
+and its promises as a module does (``core.domain.succession``). No reader therefore accepts a token that a quorum signed
+but that no member may install. A module that was offline, and a coordinator that lost its database, recover from these
+files alone.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ INSTALLING: Final = "installing"
 """Name of the file with the token whose installation began last."""
 
 FORMAT_LEVEL: Final = "format-level"
-"""Name of the file with the format level in force, for processes that do not use the database."""
+"""Holds the current format level, for processes that do not use the database."""
 
 
 def token_name(version: int) -> str:
@@ -43,18 +43,17 @@ def publish_genesis(disk: Disk, encoded: bytes) -> None:
 
 
 def publish_format_level(disk: Disk, level: int) -> None:
-    """Write the format level in force, durably."""
+    """Durably write the current format level."""
     _put(disk, FORMAT_LEVEL, b"%d" % level)
 
 
 def format_level(disk: Disk) -> int:
-    """Return the format level that was published, the oldest if none was."""
+    """Return the published format level, or the oldest level if none was published."""
     found = disk.read(FORMAT_LEVEL)
     return int(found) if found is not None and found.isdigit() else OLDEST
 
 
 def _put(disk: Disk, name: str, content: bytes) -> None:
-    """Write a file, durably, unless it has this content already."""
     if disk.read(name) != content:
         disk.write(name, content)
 
@@ -63,7 +62,7 @@ class Documents:
     """The documents that a coordinator publishes. Each change is durable on return."""
 
     def __init__(self, disk: Disk) -> None:
-        """Use a directory that every role can read."""
+        """``disk`` must be a directory that every service can read."""
         self._disk = disk
 
     def begin(self, token: bytes) -> None:
@@ -87,7 +86,7 @@ class Documents:
 
     @property
     def format_level(self) -> int:
-        """The format level in force."""
+        """The current format level."""
         return format_level(self._disk)
 
     def token(self, version: int) -> bytes | None:
@@ -95,13 +94,12 @@ class Documents:
         return self._disk.read(token_name(version))
 
     def promises(self, version: int, members: Iterable[ModuleId]) -> dict[ModuleId, bytes]:
-        """Return the unverified promises of these members for a version, as far as there are any."""
+        """Return the unverified promises for a version, from those of these members that have published one."""
         found = {member: self._disk.read(promise_name(version, member)) for member in members}
         return {member: promise for member, promise in found.items() if promise is not None}
 
 
 LOOK: Final = 1.0
-"""Seconds between two polls for a newer token."""
 
 
 class DomainDirectory:

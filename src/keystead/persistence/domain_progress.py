@@ -1,4 +1,4 @@
-"""Reads how far installations, rotations and backups are, without waiting for any writer."""
+"""Reads the progress of installations, rotations and backups, without waiting for any writer."""
 
 from collections.abc import Mapping, Sequence
 from typing import Final
@@ -21,7 +21,7 @@ JOIN domain_tokens ON domain_tokens.hash = domain_installations.token GROUP BY m
 
 
 class SqlDomainProgress(DomainProgress):
-    """The progress in a database."""
+    """Reads the progress of domain changes from the database."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -52,7 +52,7 @@ class SqlDomainProgress(DomainProgress):
         return await rotations.newest_rotation(self._database)
 
     async def backlog(self, rotation: Rotation) -> RotationBacklog:
-        """Return what still depends on the old domain keys of a rotation."""
+        """Return the keys, backups and replicas that still depend on the old domain keys of a rotation."""
         keys, stored = SqlRemainingKeysReader(self._database), rotations.SqlRotationRepository(self._database)
         return RotationBacklog(
             sum([(await keys.count_under(domain_key)).live for domain_key in rotation.old]),

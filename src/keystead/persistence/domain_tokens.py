@@ -56,9 +56,9 @@ INSTALLATIONS: Final = "SELECT member, installed FROM domain_installations WHERE
 
 
 async def is_unused(database: Database, unfinished: DomainId | None) -> bool:
-    """Whether a first start may use the database.
+    """Whether the database is empty, so that a first start may use it.
 
-    ``unfinished`` is the domain that an interrupted first start founded. It is removed, unless there are keys.
+    ``unfinished`` is the domain that an interrupted first start created. It is deleted first, unless there are keys.
     """
 
     async def work(transaction: Transaction) -> bool:
@@ -73,7 +73,7 @@ async def is_unused(database: Database, unfinished: DomainId | None) -> bool:
 
 
 class SqlTokenRepository(TokenRepository):
-    """The domain tokens in a database. Reads are transactions too, so that they see one state."""
+    """Stores domain tokens in the database. Reads also use transactions, so that they see one snapshot."""
 
     def __init__(self, database: Database) -> None:
         self._database = database

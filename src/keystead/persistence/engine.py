@@ -1,6 +1,6 @@
-"""The engine of a repository: SQLite in a file for one host, or PostgreSQL for several.
+"""Selects the database engine of a repository: a SQLite file for one host, or PostgreSQL for several.
 
-Processes and commands name a repository by a path or a URL, and need not know which engine it has.
+Services and commands identify a repository by a path or a URL, and need not know its engine.
 """
 
 from collections.abc import AsyncIterator
@@ -45,7 +45,7 @@ def open_database(repository: str) -> Database:
 def open_standbys(
     repository: str, database: Database, primary: Queries, clock: Clock, longest: float
 ) -> "PostgresqlStandbys | None":
-    """Return the standbys of a repository, as ``PostgresqlStandbys`` takes them; None if it has only one server."""
+    """Return a reader for the repository's standbys (see ``PostgresqlStandbys``); None if it has only one server."""
     if not is_url(repository) or longest <= 0:
         return None
     from keystead.persistence import postgresql, standbys  # noqa: PLC0415 - as above
@@ -58,7 +58,7 @@ def open_standbys(
 
 @asynccontextmanager
 async def opened(repository: str) -> AsyncIterator[Database]:
-    """Open the database of a repository within the block."""
+    """Open the database of a repository, and close it when the block ends."""
     database = open_database(repository)
     try:
         yield database
@@ -67,7 +67,7 @@ async def opened(repository: str) -> AsyncIterator[Database]:
 
 
 async def until_listed(repository: str) -> None:
-    """Return once a repository has a server, if it needs one."""
+    """Wait until a PostgreSQL repository lists at least one server. Returns immediately for SQLite."""
     if is_url(repository):
         from keystead.persistence import postgresql  # noqa: PLC0415 - as above
 
@@ -75,7 +75,7 @@ async def until_listed(repository: str) -> None:
 
 
 async def server_time(database: Database) -> int:
-    """Return the milliseconds since the epoch by the clock of a PostgreSQL server."""
+    """Return the time of the PostgreSQL server, in milliseconds since the Unix epoch."""
     ((now,),) = await database.fetch(_TIME)
     return int(now)
 
@@ -96,7 +96,7 @@ async def upgrade(repository: str) -> None:
 
 
 async def undo_upgrade(repository: str) -> bool:
-    """Remove what came after the oldest usable revision, and return whether there was anything.
+    """Revert the schema to the oldest usable revision, and return whether anything changed.
 
     Raises RepositoryUnavailable.
     """

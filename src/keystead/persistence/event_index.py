@@ -1,7 +1,8 @@
-"""The events of one host's modules, by the accounts that they concern: what an event reader answers from.
+"""An index of the audit events of one host's modules by account, from which an event reader serves lookups.
 
-A SQLite file of one process. It has copies of what audit trails say, and can be deleted: the trails are read again.
-So it is not synced, has no migrations, and is made anew when its form changes or it is damaged.
+The index is a SQLite file that one process owns. It only holds copies of audit records, so it can be deleted and
+rebuilt from the audit trails. It is therefore not synced, has no migrations, and is recreated when its format changes
+or it is damaged.
 """
 
 import sqlite3
@@ -43,23 +44,23 @@ _NO_LIMIT: Final = 2**53 - 1
 
 
 class Position(msgspec.Struct, frozen=True):
-    """How far a module's trail was read."""
+    """The position up to which a module's audit trail has been read."""
 
     part: int
     end: int
-    """End of the last complete block in this part."""
+    """Offset of the end of the last complete block in this audit file."""
     digest: bytes
-    """Its digest; before the first block of a part, that of the part before."""
+    """The digest of that block; at the start of a file, the last digest of the previous file."""
 
 
 class EventIndex:
-    """The uses of each account, newest first. Used by one thread; raises sqlite3.Error if the disk fails.
+    """The audit records of each account, newest first. Used by one thread; raises sqlite3.Error if the disk fails.
 
-    Uses that the trail has together stay together: only so they can be verified.
+    Records that the audit trail stores as a group stay together, because only whole groups can be verified.
     """
 
     def __init__(self, file: Path) -> None:
-        """Open the file, or make a new one."""
+        """Open the index file, or create a new one."""
         self._file = file
         try:
             self._database = self._opened()
@@ -72,7 +73,7 @@ class EventIndex:
         database.execute("PRAGMA synchronous = NORMAL")
         if database.execute("PRAGMA user_version").fetchone() != (_FORM,):
             database.close()
-            raise sqlite3.DatabaseError("another form")
+            raise sqlite3.DatabaseError("the event index has another schema version")
         return database
 
     def _made(self) -> sqlite3.Connection:
@@ -84,7 +85,7 @@ class EventIndex:
         return self._opened()
 
     def renew_if_damaged(self, error: sqlite3.Error) -> None:
-        """Make the file anew if this error says that it is damaged. Whoever adds to it has to begin again."""
+        """Recreate the file if this error indicates corruption. Indexing must then start from the beginning."""
         if error.sqlite_errorname.startswith(_DAMAGED):
             self._database.close()
             self._database = self._made()
@@ -101,12 +102,12 @@ class EventIndex:
         return {ModuleId(module) for (module,) in found}
 
     def position(self, module: ModuleId) -> Position | None:
-        """Return how far a module's trail was read; None if it was not."""
+        """Return how far a module's audit trail has been read; None if it has never been read."""
         row = self._database.execute("SELECT part, end, digest FROM trails WHERE module = ?", (module,)).fetchone()
         return None if row is None else Position(*row)
 
     def known(self, module: ModuleId, account: str) -> tuple[int, int]:
-        """Return since when an account's events are here, 0 if from the first on, and the time of the module's last."""
+        """Return since when an account's events are indexed (0 if all are), and the module's last event time."""
         _, since, until = self._trail(module)
         first = self._database.execute(
             "SELECT before FROM uses WHERE account = ? ORDER BY before LIMIT 1", (self._known_account(module, account),)
@@ -114,7 +115,7 @@ class EventIndex:
         return 0 if first == (0,) else since, until
 
     def begin(self, module: ModuleId, position: Position) -> None:
-        """Remove what is here of a module, and begin again at this position."""
+        """Delete a module's indexed events, and restart indexing at this position."""
         with self._database:
             self._database.execute("BEGIN")
             for table in ("attributes", "uses"):
@@ -141,15 +142,15 @@ class EventIndex:
         *,
         has_earlier: bool = False,
     ) -> None:
-        """Add the encoded AccountUses that follow in a module's trail, up to this position; raises FormatError.
+        """Add the next encoded AccountRecords of a module's audit trail, up to this position; raises FormatError.
 
-        ``has_earlier`` tells that the trail had uses before the part in which they are.
+        ``has_earlier`` is true if the audit trail has records before the audit file that contains these.
         """
         with self._database:
             self._database.execute("BEGIN")
             trail, since, until = self._trail(module)
             if has_earlier and not until:
-                since = _NO_LIMIT  # until there are some
+                since = _NO_LIMIT  # until the first record is indexed
             for encoded in added:
                 uses = ACCOUNT_USES.decode(encoded)
                 until = max(until, uses.time)  # a clock may be set back, and times are searched
@@ -169,10 +170,10 @@ class EventIndex:
             )
 
     def _trail(self, module: ModuleId) -> tuple[int, int, int]:
-        """Return the id of a trail, and since and until when its events are here."""
+        """Return the row ID of an audit trail, and the start and end times of its indexed events."""
         found = self._database.execute("SELECT id, since, until FROM trails WHERE module = ?", (module,)).fetchone()
         if found is None:
-            raise sqlite3.IntegrityError("the index was made anew")
+            raise sqlite3.IntegrityError("the event index was recreated")
         return found[0], found[1], found[2]
 
     def _account(self, trail: int, account: str) -> int:
@@ -192,7 +193,7 @@ class EventIndex:
         return None if found is None else int(found[0])
 
     def ends(self, module: ModuleId) -> dict[str, AccountEnd]:
-        """Return where the module's events that are here end for each account."""
+        """Return the end of each account's hash chain among the module's indexed events."""
         found = self._database.execute(
             "SELECT accounts.account, max(before), last, content FROM uses JOIN accounts ON accounts.id = uses.account "
             "JOIN trails ON trails.id = trail WHERE module = ? GROUP BY accounts.id",
@@ -201,7 +202,7 @@ class EventIndex:
         return {account: AccountEnd(last, account_digest(content)) for account, _, last, content in found}
 
     def last_use(self, module: ModuleId, account: str) -> int:
-        """Return the number of the account's last use that is here; 0 if there is none."""
+        """Return the sequence number of the account's last indexed record; 0 if there is none."""
         found = self._database.execute(
             "SELECT last FROM uses WHERE account = ? ORDER BY before DESC LIMIT 1",
             (self._known_account(module, account),),
@@ -209,7 +210,10 @@ class EventIndex:
         return 0 if found is None else int(found[0])
 
     def uses_until(self, module: ModuleId, account: str, time: int) -> int:
-        """Return the number of the account's last use up to this time. If none came later, it may be any higher one."""
+        """Return the sequence number of the account's last record up to this time.
+
+        If there is no later record, the result may be any higher number.
+        """
         known = self._known_account(module, account)
         low, high = 0, _NO_LIMIT
         while low < high:
@@ -227,9 +231,9 @@ class EventIndex:
     def uses(
         self, module: ModuleId, account: str, last: int, attribute: str = "", value: str = ""
     ) -> Iterator[tuple[int, bytes]]:
-        """Return the account's uses up to the one with this number, newest first, each with its time.
+        """Yield the account's encoded records up to sequence number ``last``, newest first, each with its time.
 
-        With an attribute, only those that may have it.
+        With an attribute, yields only the groups that may match it.
         """
         known = self._known_account(module, account)
         columns = "SELECT time, content FROM uses"
@@ -245,7 +249,7 @@ class EventIndex:
             )
 
     def usage(self) -> LogUsage:
-        """Return the oldest uses, and the disk space that is used and free."""
+        """Return the oldest records' row ID and time, and the used and free disk space."""
         pages, unused, size = [
             int(self._database.execute(f"PRAGMA {name}").fetchone()[0])
             for name in ("page_count", "freelist_count", "page_size")
@@ -257,7 +261,7 @@ class EventIndex:
         return LogUsage(number, changed, (pages - unused) * size, free, disk.f_blocks * disk.f_frsize)
 
     def remove_oldest(self) -> None:
-        """Remove some of the oldest uses."""
+        """Delete one batch of the oldest records."""
         rows = self._database.execute(
             "SELECT uses.id, accounts.id, trails.id, module, before, time, content FROM uses "
             "JOIN accounts ON accounts.id = uses.account JOIN trails ON trails.id = trail "
@@ -284,5 +288,5 @@ def _attributes(module: ModuleId, uses: AccountUses) -> set[int]:
 
 @lru_cache(4096)
 def _number(attribute: str, value: str) -> int:
-    """Return the number by which an attribute is indexed. Two may share one, so whoever reads compares them."""
+    """Return the hash under which an attribute is indexed. Hashes can collide, so readers must compare the values."""
     return int.from_bytes(sha256(f"{attribute}={value}".encode())[:7], "big")

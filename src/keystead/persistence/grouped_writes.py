@@ -1,4 +1,4 @@
-"""Lets writes that change the same row share a transaction. Otherwise each would wait for the commit before it."""
+"""Groups writes to the same row into one transaction. Otherwise each write would wait for the previous commit."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable, Sequence
@@ -12,11 +12,10 @@ T = TypeVar("T")
 _Waiting: TypeAlias = tuple[Work[Any], asyncio.Future[Any]]
 
 MOST_TOGETHER: Final = 64
-"""Works in one transaction."""
 
 
 class GroupedWrites:
-    """Runs one transaction at a time for each row, with all work that waits for it. Belongs to one event loop."""
+    """Runs one transaction at a time per row, with all writes queued for that row. Owned by one event loop."""
 
     def __init__(self, write: Callable[[Work[Any]], Awaitable[Any]]) -> None:
         """``write`` runs work in a transaction, as ``Database.write`` does."""
@@ -25,7 +24,7 @@ class GroupedWrites:
         self._running: set[asyncio.Task[None]] = set()
 
     async def write(self, work: Work[T], row: Hashable) -> T:
-        """Run work that changes this row, and return its result once it is durable; raises what the work raised."""
+        """Run ``work``, which changes ``row``, and return its result once it is durable, or raise its error."""
         result: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         if row in self._waiting:
             self._waiting[row].append((work, result))
@@ -45,7 +44,7 @@ class GroupedWrites:
             group, self._waiting[row] = waiting[:MOST_TOGETHER], waiting[MOST_TOGETHER:]
             outcomes = await self._outcomes([work for work, _ in group])
             for (_, result), outcome in zip(group, outcomes, strict=True):
-                if result.done():  # whoever waited was cancelled
+                if result.done():  # the caller was cancelled
                     continue
                 if isinstance(outcome, BaseException):
                     result.set_exception(outcome)
@@ -54,7 +53,7 @@ class GroupedWrites:
         del self._waiting[row]
 
     async def _outcomes(self, group: Sequence[Work[Any]]) -> Sequence[Any]:
-        """Return the result or the error of each work. If one fails, each runs again in a transaction of its own."""
+        """Return the result or error of each write. If one fails, each is retried in a transaction of its own."""
         together = self._write(partial(_one_by_one, group))
         outcome: list[Any] | BaseException = (await asyncio.gather(together, return_exceptions=True))[0]
         if isinstance(outcome, list):

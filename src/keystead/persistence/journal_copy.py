@@ -11,13 +11,13 @@ from keystead.persistence import sqlite
 from keystead.persistence.journal import SqlJournal
 
 FOLDER: Final = "journal"
-"""Name of the folder for the copy, beside the coordinator's operator key."""
+"""Name of the directory for the copy, next to the coordinator's operator key."""
 _MAX_DISK_SHARE: Final = 0.1
 _SUPERSEDED_SUFFIX: Final = ".superseded"
 
 
 def build_copy_path(operator_key: Path, domain: str) -> Path:
-    """Return the file for the journal of a domain, so that a new domain in the same folder inherits no evidence."""
+    """Return the journal file of a domain. A new domain in the same directory must not inherit old evidence."""
     return operator_key.with_name(FOLDER) / f"{domain[:16]}.sqlite"
 
 

@@ -57,35 +57,35 @@ class SqlKeyReader(KeyReader, HeadReader):
 
     async def alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
         """Return the key of an alias; raises RecordError too."""
-        if "\0" in name:  # clients may ask for anything, and PostgreSQL refuses this character
+        if "\0" in name:  # clients can send any name, and PostgreSQL rejects this character
             return None
         rows = await self._database.fetch(ALIAS, (account, region, name))
         return KeyId(_text(rows[0][0])) if rows else None
 
     async def page_of_keys(self, account: AccountId, region: Region, after: KeyId, limit: int) -> list[KeyRecord]:
-        """Return a page in order of id; raises RecordError too."""
+        """Return a page of an account's keys, ordered by key ID; also raises RecordError."""
         rows = await self._database.fetch(PAGE_OF_KEYS, (account, region, after, limit))
         return [KeyRecord(_octets(head), {}, {}) for (head,) in rows]
 
     async def page_of_heads(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
-        """Return a page in order of id; raises RecordError too."""
+        """Return a page of all accounts' metadata records, ordered by key ID; also raises RecordError."""
         return await self._heads(PAGE_OF_HEADS, after, limit)
 
     async def page_of_pending_replication(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
-        """Return a page in order of id; raises RecordError too."""
+        """Return a page of the keys that await replication, ordered by key ID; also raises RecordError."""
         return await self._heads(PAGE_OF_PENDING_REPLICATION, after, limit)
 
     async def page_of_aliases(
         self, account: AccountId, region: Region, after: AliasName, limit: int
     ) -> list[tuple[AliasName, KeyRecord]]:
-        """Return a page in order of name; raises RecordError too."""
+        """Return a page of an account's aliases, ordered by name; also raises RecordError."""
         rows = await self._database.fetch(PAGE_OF_ALIASES, (account, region, after, limit))
         return [(AliasName(_text(name)), _listed(head, ALIASES, names)) for name, head, names in rows]
 
     async def page_with_labels(
         self, account: AccountId, region: Region, after: KeyId, limit: int
     ) -> list[tuple[KeyId, KeyRecord]]:
-        """Return a page in order of id; raises RecordError too."""
+        """Return a page of keys with their aliases and tags, ordered by key ID; also raises RecordError."""
         rows = await self._database.fetch(PAGE_WITH_LABELS, (account, region, after, limit))
         return [
             (KeyId(_text(key_id)), _labelled(head, {ALIASES: aliases, TAGS: tags}))
@@ -93,12 +93,12 @@ class SqlKeyReader(KeyReader, HeadReader):
         ]
 
     async def page_of_retirable(self, region: Region, principal: str, start: KeyId, limit: int) -> list[KeyRecord]:
-        """Return a page in order of id; raises RecordError too."""
+        """Return a page of the keys with grants that a principal can retire, by key ID; also raises RecordError."""
         rows = await self._database.fetch(PAGE_OF_RETIRABLE, (region, principal, start, limit))
         return [_listed(head, GRANTS, grants) for head, grants in rows]
 
     async def count(self) -> int:
-        """Return how many keys all accounts have."""
+        """Return the total number of keys in all accounts."""
         ((count,),) = await self._database.fetch(COUNT)
         return int(count)
 
@@ -138,17 +138,17 @@ def _labelled(head: object, attachments: Mapping[str, object]) -> KeyRecord:
 def _octets(value: object) -> bytes:
     """Check the type. SQLite stores any type in any column, and a wrong one would break a whole frame."""
     if not isinstance(value, bytes):
-        raise RecordError("a stored record holds a value of another type")
+        raise RecordError("a stored record holds a value of the wrong type")
     return value
 
 
 def _number(value: object) -> int:
     if not isinstance(value, int):
-        raise RecordError("a stored record holds a value of another type")
+        raise RecordError("a stored record holds a value of the wrong type")
     return value
 
 
 def _text(value: object) -> str:
     if not isinstance(value, str):
-        raise RecordError("a stored record holds a value of another type")
+        raise RecordError("a stored record holds a value of the wrong type")
     return value

@@ -1,4 +1,4 @@
-"""Writes the key repository. One transaction checks the fence, compares, replaces, and records the change."""
+"""Writes the key repository. One transaction checks the write fence, compares and swaps, and journals the change."""
 
 from functools import partial
 from typing import Final
@@ -54,7 +54,7 @@ class SqlKeyWriter(KeyWriter):
     """Writes the keys in a database."""
 
     def __init__(self, database: Database, most_keys: int = UNLIMITED) -> None:
-        """``most_keys`` is the limit for an account. It only applies to new keys."""
+        """``max_keys`` is the quota per account. It applies only to new keys."""
         self._database = database
         self._most_keys = most_keys
         self._recorder = ChangeRecorder()
@@ -80,13 +80,13 @@ class SqlKeyWriter(KeyWriter):
         await self._recorder.record(CHANGE_CODEC.encode(KeyRemoved(key_id, head_hash)), transaction)
 
     async def _write(self, work: Work[None], counted: Owner | None = None) -> None:
-        """Write a change; ``counted`` is the owner of a new key, whose number of keys each of his new keys changes."""
+        """Write a change. All new keys of ``new_key_owner`` contend for the row that counts the owner's keys."""
         with durable(Step.KEY_CHANGE):
             await self._database.write(work, counted)
 
 
 class SqlDomainKeyFence(DomainKeyFence):
-    """The fence in a database."""
+    """The write fence for domain keys, stored in the database."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -97,7 +97,7 @@ class SqlDomainKeyFence(DomainKeyFence):
             await self._database.write(lambda transaction: transaction.execute(ADMIT, (domain_key, now)))
 
     async def fence(self, domain_key: DomainKeyId) -> None:
-        """Refuse further records under a domain key, for good, after all writes that were submitted before."""
+        """Permanently reject new records under a domain key, after all writes that were already submitted."""
         with durable(Step.FENCE):
             await self._database.write(lambda transaction: transaction.execute(FENCE, (domain_key,)))
 
@@ -122,7 +122,7 @@ async def write_change(change: Change, most_keys: int, recording: list[Statement
 async def remove_key(key_id: KeyId, head_hash: bytes, transaction: Transaction) -> None:
     """Delete all rows of a key; raises ConflictError unless its metadata record has this hash."""
     if not await transaction.fetch_locked(IS_HEAD, (key_id, head_hash)):
-        raise ConflictError("the key is not as it was read")
+        raise ConflictError("the key has changed since it was read")
     for table in REMOVED:
         await transaction.execute(f"DELETE FROM {table} WHERE key_id = ?", (key_id,))  # noqa: S608 - a name of ours
 
@@ -140,7 +140,7 @@ async def require_writable(domain_key: DomainKeyId, transaction: Transaction) ->
 
 
 async def _put_key(key: KeyChange, most_keys: int, recording: list[Statement], transaction: Transaction) -> None:
-    """Store a key's record, and count the account's keys, so that they never have to be counted."""
+    """Store a key's record and update the account's key counter, so that quota checks never count rows."""
     owner = (key.account, key.region)
     state = (key.head, sha256(key.head), key.head_domain_key, int(key.replication_pending))
     is_new = not key.replaces
@@ -156,20 +156,20 @@ async def _put_key(key: KeyChange, most_keys: int, recording: list[Statement], t
     try:
         counts = await transaction.execute_all([*statements, *recording])
     except ConstraintViolation:  # the key was removed, so its tokens belong to nothing
-        raise ConflictError("the key is not as it was read") from None
+        raise ConflictError("the key has changed since it was read") from None
     require_recorded(counts[len(statements) :])
     if is_new and not counts[0]:
-        raise DuplicateError("there is a key with this id")
+        raise DuplicateError("a key with this ID already exists")
     if not counts[0]:
-        raise ConflictError("the key is not as it was read")
+        raise ConflictError("the key has changed since it was read")
     if (is_new or key.revives) and not counts[len(statements) - 1]:
-        raise QuotaExceeded("the account has as many keys as it may have")
+        raise QuotaExceeded("the account has reached its key quota")
     if key.ends:
         await transaction.execute(COUNT_ENDED, owner)
 
 
 async def _put_retirers(key: KeyChange, transaction: Transaction) -> None:
-    """Update the index of retiring principals. A key may have thousands, of which most changes concern one."""
+    """Update the index of retiring principals. A key may have thousands, but most changes affect only one."""
     # A coordinator never gets here, and would load all operations for it.
     from keystead.core.operations.access.grant_index import retiring_principals  # noqa: PLC0415
 
@@ -193,6 +193,6 @@ async def _put_alias(alias: AliasChange, transaction: Transaction) -> None:
         else:
             found = await transaction.execute(MOVE_ALIAS, (alias.target, *place, alias.replaces))
     except ConstraintViolation:
-        raise ConflictError("there is no key for the alias") from None
+        raise ConflictError("the alias's target key does not exist") from None
     if not found:
-        raise ConflictError("the alias is not as it was read")
+        raise ConflictError("the alias has changed since it was read")

@@ -1,8 +1,8 @@
-"""A lease in the shared database: one of several processes has it, and only that one can write.
+"""A lease in the shared database: one of several processes holds it, and only the holder can write.
 
-The holder counts renewals. The others watch that count by clocks of their own, so hosts' clocks need not agree. Each
-write of the holder checks the epoch of its lease in the same transaction. So a holder that was paused, and wakes after
-another one has taken over, changes nothing.
+The holder increments a renewal counter. The other processes watch that counter with their own clocks, so the hosts'
+clocks need not agree. Each write of the holder checks the lease's epoch in the same transaction. A holder that was
+paused, and resumes after another process has taken over, therefore cannot change anything.
 """
 
 import asyncio
@@ -16,9 +16,9 @@ from keystead.persistence import database
 T = TypeVar("T")
 
 INTERVAL: Final = 1.0
-"""Seconds between two renewals, and between two looks at another holder's lease."""
+"""Also the interval at which other processes poll the lease."""
 ABANDONED_AFTER: Final = 4.0
-"""Seconds without a renewal after which another process takes over."""
+"""Another process takes over after this long without a renewal."""
 READ: Final = "SELECT epoch, holder, renewals FROM leases WHERE name = ?"
 CREATE: Final = """
 INSERT INTO leases (name, epoch, holder, renewals) VALUES (?, 0, '', 0) ON CONFLICT (name) DO NOTHING
@@ -31,12 +31,13 @@ EPOCH: Final = "SELECT epoch FROM leases WHERE name = ?"
 
 
 class Lease(database.Database):
-    """The database as the holder of a lease uses it. Belongs to one event loop."""
+    """A database wrapper whose writes succeed only while this process holds the lease. Owned by one event loop."""
 
     def __init__(self, shared: database.Database, name: str, holder: str, *, is_contended: bool) -> None:
-        """``holder`` is this process, by a name that no other has and that a restart keeps.
+        """``holder`` is a unique name for this process that stays the same across restarts.
 
-        If the lease is not contended, because all processes are on one host, the last to start gets it at once.
+        If the lease is not contended, because all processes are on one host, the last process to start gets it
+        immediately.
         """
         self._shared = shared
         self._name = name
@@ -44,10 +45,10 @@ class Lease(database.Database):
         self._is_contended = is_contended
         self._epoch = 0
         self.other_holder = ""
-        """The process that had the lease at the last look; empty if there was none."""
+        """The process that held the lease at the last poll; empty if there was none."""
 
     async def acquire(self) -> None:
-        """Return when this process has the lease. Failures of the database are waited out."""
+        """Wait until this process holds the lease, retrying after database failures."""
         loop = asyncio.get_running_loop()
         seen, since = (-1, 0), 0.0
         while True:
@@ -64,7 +65,7 @@ class Lease(database.Database):
             await asyncio.sleep(INTERVAL)
 
     async def until_lost(self) -> None:
-        """Keep the lease, and return when another process has taken over."""
+        """Keep renewing the lease, and return when another process has taken over."""
         while True:
             await asyncio.sleep(INTERVAL)
             try:
@@ -114,7 +115,7 @@ class Lease(database.Database):
         return bool(taken)
 
     async def _renewed(self) -> bool:
-        """Return whether this process still has the lease. Only a contended one is worth a write each second."""
+        """Return whether this process still holds the lease. Only a contended lease is worth a write each second."""
         if self._is_contended:
             return bool(await self._execute(RENEW, self._name, self._epoch))
         return (await self._read())[0] == self._epoch

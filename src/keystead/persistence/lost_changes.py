@@ -1,7 +1,7 @@
-"""Finds changes that the database has lost, stops the domain, and puts the changes back (``spec/journal.md``).
+"""Detects changes that the database has lost, blocks further changes, and recovers them (``spec/journal.md``).
 
-Whoever has evidence of a missing change stores that change in ``lost_changes``. While a row there is not recovered,
-writers refuse changes, and the keys that the row names are marked so that readers refuse them.
+Any process with evidence of a missing change stores that change in ``lost_changes``. While a row there is not
+recovered, writers reject changes, and the affected keys are marked so that readers reject them.
 """
 
 from collections import Counter
@@ -61,11 +61,11 @@ class Verdict(Enum):
     """How the database relates to a copy of its journal."""
 
     INTACT = auto()
-    """It has all changes of the copy, as far as it still keeps entries to compare."""
+    """The database has all changes of the copy, as far as it still retains entries to compare."""
     SUPERSEDED = auto()
-    """It is in a later epoch, so the copy does not count."""
+    """The database is in a later epoch, so the copy does not count."""
     ROLLED_BACK = auto()
-    """It lacks changes of the copy. These are now in ``lost_changes``."""
+    """The database lacks changes of the copy, which are now recorded in ``lost_changes``."""
 
 
 class Comparison(NamedTuple):
@@ -178,7 +178,7 @@ async def _report_batch(
 
 
 async def summarize_losses(database: Queries) -> LossSummary | None:
-    """Return what is missing; None if nothing is. Raises RepositoryUnavailable."""
+    """Summarize the missing changes; None if there are none. Raises RepositoryUnavailable."""
     rows = await database.fetch(_SUMMARY)
     if not rows:
         return None

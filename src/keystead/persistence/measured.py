@@ -14,10 +14,10 @@ T = TypeVar("T")
 
 
 class MeasuredDatabase(database.Database):
-    """Passes every call on, and counts durations and failures. Belongs to one event loop."""
+    """Wraps a database, and records the durations and failures of its calls. Owned by one event loop."""
 
     def __init__(self, measured: database.Database, region: str = "", now: Callable[[], float] = monotonic) -> None:
-        """``region`` tells the databases of one process apart; ``now`` returns seconds and never goes back."""
+        """``region`` distinguishes the databases of one process; ``now`` is a monotonic clock in seconds."""
         self._measured = measured
         self._region = region
         self._now = now
@@ -55,7 +55,7 @@ class MeasuredDatabase(database.Database):
         try:
             return await awaited
         except RepositoryUnavailable as error:
-            if not isinstance(error, database.ConstraintViolation):  # the database did answer
+            if not isinstance(error, database.ConstraintViolation):  # the database did respond
                 self._failures[call] += 1
             raise
         finally:

@@ -11,9 +11,9 @@ _HAS_DOMAIN = "SELECT EXISTS (SELECT 1 FROM domain_tokens WHERE predecessor = $1
 
 
 async def require_usable(url: str, domain: DomainId | None) -> None:
-    """Raise ForbiddenError unless the database has this domain, or none if there is no domain yet. Changes nothing.
+    """Raise ForbiddenError unless the database holds this domain or, if ``domain`` is None, is empty.
 
-    Raises RepositoryUnavailable, and OperatorError if the URL or the credentials are wrong.
+    Changes nothing. Raises RepositoryUnavailable, and OperatorError if the URL or the credentials are wrong.
     """
     connection = await postgresql.connected(url)
     try:
@@ -26,4 +26,6 @@ async def require_usable(url: str, domain: DomainId | None) -> None:
     if domain is None and is_right:
         raise ForbiddenError("the database has the keys of another service", "name an empty database")
     if domain is not None and not is_right:
-        raise ForbiddenError("the database does not have the domain of the invitation", "name the right one")
+        raise ForbiddenError(
+            "the database does not have the domain of the invitation", "specify the database that the other hosts use"
+        )

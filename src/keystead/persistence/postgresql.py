@@ -1,8 +1,8 @@
-"""PostgreSQL, for the processes of several hosts.
+"""The PostgreSQL engine, for services on several hosts.
 
-Each work has a transaction of its own, except that work on a contended row shares one. The isolation level is READ
-COMMITTED: changes compare what they replace, and ``fetch_locked`` locks rows that must stay as they are. What fails for
-a passing reason, such as a deadlock or a database that fails over, is repeated for a few seconds.
+Each write has its own transaction, except that writes to a contended row share one. The isolation level is READ
+COMMITTED: changes use compare-and-swap, and ``fetch_locked`` locks rows that must not change. Transient failures, such
+as a deadlock or a failover, are retried for a few seconds.
 """
 
 import asyncio
@@ -26,23 +26,22 @@ from keystead.primitives.randomness import SystemRandomness
 
 T = TypeVar("T")
 Connection: TypeAlias = Any
-"""A connection of asyncpg, which has no types."""
+"""An asyncpg connection. asyncpg has no type annotations."""
 
 MOST_READERS: Final = 8
-"""Connections of one process for queries."""
+"""Per process."""
 MOST_WRITERS: Final = 8
-"""Connections of one process for transactions."""
+"""Per process."""
 PATIENCE: Final = 5.0
-"""Seconds for which a passing failure is repeated, such as the time in which a standby takes over."""
+"""How long transient failures are retried, for example while a standby takes over."""
 ANSWERED_WITHIN: Final = 3.0
-"""Seconds for one statement or connection. A host that vanished sends no error."""
+"""Also the timeout for connecting. A host that has vanished sends no error."""
 HEAD_START: Final = 0.5
-"""Seconds to connect to one server before the next one is tried too."""
+"""Time to wait for a connection to one server before also trying the next."""
 SCANNED_WITHIN: Final = 60.0
-"""Seconds for a query that may take long, such as one that passes millions of rows that a rotation has just moved."""
+"""Timeout for slow queries, such as one that skips millions of rows that a rotation has just rewrapped."""
 FIRST_PAUSE: Final = 0.01
 LONGEST_PAUSE: Final = 0.5
-"""Seconds between two attempts."""
 _ENGINE: Final = "postgresql"
 _UPGRADE_LOCK: Final = 0x6B657973
 """Number of the advisory lock that serializes upgrades."""
@@ -95,7 +94,7 @@ class PostgresqlDatabase(database.Database):
             self._writers.put_nowait(writer)
 
     async def replicas_behind(self) -> list[str]:
-        """Return the standbys that do not catch up within a second, and the slots of those that are away."""
+        """Return the standbys that do not catch up within a second, and the slots of disconnected standbys."""
         ((position,),) = await self.fetch(_POSITION)
         looks = 1
         while behind := [name for (name,) in await self.fetch(_BEHIND, (position,))]:
@@ -116,13 +115,13 @@ class PostgresqlDatabase(database.Database):
             await pool.close()
 
     async def reconnect(self, server: str) -> None:
-        """Use none of the present connections again, because this one of ``each_server`` has taken over."""
+        """Discard all current connections, because ``server`` (a URL from ``list_server_urls``) is the new primary."""
         if self._pool is not None and self._servers is not None:
             self._servers.preferred = server
             await self._pool.expire_connections()
 
     def abandon(self) -> None:
-        """Close all connections at once, also those to a host that has vanished."""
+        """Close all connections immediately, including those to a host that has vanished."""
         if self._pool is not None:
             self._pool.terminate()
 
@@ -133,7 +132,7 @@ class PostgresqlDatabase(database.Database):
         return rows
 
     async def _repeated(self, attempt: Callable[[Connection], Awaitable[T]]) -> T:
-        """Return the result of an attempt over any connection. Passing failures are repeated for ``PATIENCE``."""
+        """Run ``attempt`` on a pooled connection, retrying transient failures for ``RETRY_TIMEOUT_SECONDS``."""
         loop = asyncio.get_running_loop()
         until, backoff = loop.time() + PATIENCE, Backoff(FIRST_PAUSE, LONGEST_PAUSE)
         while True:
@@ -203,20 +202,20 @@ SELECT FOR UPDATE would not wait for the writer's first transaction, whose row i
 
 
 class _Writer:
-    """Runs one transaction after the other, and numbers them in the database.
+    """Runs transactions one at a time, and stores a sequence number in the database with each.
 
-    If a connection breaks between COMMIT and its answer, the stored number tells whether the transaction is durable.
-    Also after a standby has taken over, where ids of lost transactions are used again.
+    If a connection breaks between COMMIT and its response, the stored number shows whether the transaction is durable.
+    This also works after a failover, when the IDs of lost transactions are reused.
     """
 
     def __init__(self, name: bytes) -> None:
         self._name = name
         self._number = 0
         self._in_doubt: tuple[Any] | None = None
-        """The result of the last transaction, if that was either committed or lost."""
+        """The result of the last transaction, while it is unknown whether that transaction was committed."""
 
     def begin(self) -> None:
-        """Prepare for other work, whatever became of the last."""
+        """Prepare for the next write, regardless of the outcome of the last one."""
         self._in_doubt = None
 
     async def run(self, work: database.Work[T], connection: Connection) -> T:
@@ -232,7 +231,7 @@ class _Writer:
         try:
             result = await work(_Transaction(connection))
         except Exception as error:
-            if not isinstance(error, OSError):  # such as that the server did not answer in time
+            if not isinstance(error, OSError):  # an OSError, such as a timeout, leaves the connection unusable
                 await connection.execute("ROLLBACK")
             raise
         await self._commit(result, connection)
@@ -289,7 +288,7 @@ class _Transaction(database.Transaction):
 
 @cache
 def translated(statement: str) -> str:
-    """Return a statement in PostgreSQL's words."""
+    """Translate a statement to PostgreSQL's dialect."""
     numbers = count(1)
     statement = statement.replace("AS BLOB)", "AS BYTEA)").replace("group_concat(", "string_agg(")
     return re.sub(r"\?", lambda _: f"${next(numbers)}", statement)
@@ -304,7 +303,7 @@ def combined(statements: tuple[str, ...]) -> str:
 
 
 def unavailable(error: Exception) -> RepositoryUnavailable:
-    """Return the error for a failure of the database. It has the kind of failure, never its text."""
+    """Convert a database failure to RepositoryUnavailable, with the error's type but never its message."""
     return RepositoryUnavailable(f"the database failed ({type(error).__name__})")
 
 
@@ -323,15 +322,15 @@ SET tcp_keepalives_count = 2;
 -- Keepalives wait for an answer on its way, which is sent again for a quarter of an hour.
 SET tcp_user_timeout = '15s';
 """
-"""Not sent when a connection begins, because PgBouncer refuses what it does not know then."""
+"""Not sent as startup parameters, because PgBouncer rejects those that it does not know."""
 
 
 def options(url: str) -> dict[str, Any]:
-    """Return the arguments of asyncpg for a URL.
+    """Return asyncpg's connection arguments for a URL; raises OperatorError.
 
-    They only add what the URL and the environment leave open. On the way to another host the server is verified with
-    the host's root certificates, unless the URL chooses its ``sslmode``. Of several servers, the one that accepts
-    writes is used. The URL may have the ``pool_mode`` of a PgBouncer on the way. Raises OperatorError.
+    Defaults apply only to settings that the URL and the environment leave open. A remote server is verified against the
+    host's root certificates, unless the URL sets ``sslmode``. Of several servers, the one that accepts writes is used.
+    The URL may specify the ``pool_mode`` of a PgBouncer in between.
     """
     try:
         parts = urlsplit(url)
@@ -342,7 +341,7 @@ def options(url: str) -> dict[str, Any]:
     except ValueError:
         raise _unusable_url() from None
     pool_mode = chosen.pop("pool_mode", None)
-    if pool_mode is not None:  # nobody else knows this parameter
+    if pool_mode is not None:  # asyncpg and the server do not know this parameter
         url = parts._replace(query=urlencode(chosen, doseq=True)).geturl()
     added: dict[str, Any] = {"dsn": url, "timeout": ANSWERED_WITHIN}
     if pool_mode == ["transaction"]:  # then the next statement may reach another session, which has not prepared it
@@ -396,13 +395,13 @@ def _listed(file: Path) -> list[str]:
 
 
 async def until_listed(url: str) -> None:
-    """Return once a URL has a server. That of a host which waits for its approval has none."""
+    """Wait until a URL lists at least one server. The list is empty while a host awaits approval."""
     while not each_server(url):  # noqa: ASYNC110 - a file of another process
         await asyncio.sleep(LONGEST_PAUSE)
 
 
 class _Servers:
-    """The servers of one database, of which one accepts writes."""
+    """Connects to whichever server of a database accepts writes."""
 
     def __init__(self, url: str) -> None:
         """Raises OperatorError if the URL cannot be read."""
@@ -412,7 +411,7 @@ class _Servers:
         """The URL of the server that is tried first."""
 
     def _in_order(self) -> list[tuple[str, dict[str, Any]]]:
-        """Return the URL and the options of each server that there is now; raises OSError if there is none."""
+        """Return each current server's URL and options, the preferred first; raises OSError if there is none."""
         self._options = {one: self._options.get(one) or options(one) for one in each_server(self._url)}
         if not self._options:
             raise ConnectionRefusedError
@@ -485,13 +484,13 @@ async def connected(url: str) -> Connection:
         ) from None
     except ssl.SSLError as error:
         raise OperatorError(
-            f"the server of the database cannot be verified: {error.reason}",
+            f"the database server's certificate cannot be verified: {error.reason}",
             "see docs/how-to/postgresql.md for sslmode and sslrootcert",
         ) from None
     except (*_PASSING, asyncpg.PostgresError) as error:
         if "rejected SSL upgrade" in str(error):  # asyncpg has no type for it
             raise OperatorError(
-                "the server of the database offers no TLS", "turn it on there: see docs/how-to/postgresql.md"
+                "the database server offers no TLS", "enable TLS on the server: see docs/how-to/postgresql.md"
             ) from None
         raise unavailable(error) from None
 
@@ -511,7 +510,7 @@ async def upgrade(url: str) -> None:
 
 
 async def undo_upgrade(url: str) -> bool:
-    """Remove what came after the oldest usable revision, and return whether there was anything.
+    """Revert the schema to the oldest usable revision, and return whether anything changed.
 
     Raises RepositoryUnavailable.
     """
@@ -531,7 +530,7 @@ async def _change_schema(url: str, scripts_after: Callable[[list[str]], list[str
             return bool(scripts)
     except asyncpg.InsufficientPrivilegeError:
         raise OperatorError(
-            "the user of the database may not create tables there", "make this user the owner of the database"
+            "the database user may not create tables", "make this user the owner of the database"
         ) from None
     except (*_PASSING, asyncpg.PostgresError) as error:
         raise unavailable(error) from None
@@ -564,7 +563,7 @@ _SYNCHRONOUS: Final = frozenset({"on", "remote_apply"})
 
 
 async def durability_concerns(url: str) -> list[str]:
-    """Return what may lose acknowledged changes: settings of the server, and a standby that is not synchronous."""
+    """Return a warning for each server setting that can lose acknowledged changes, such as no synchronous standby."""
     connection = await connected(url)
     try:
         settings = dict(await connection.fetch(_SETTINGS))

@@ -49,7 +49,7 @@ SELECT count(*), max(key_id) FROM (
 ) AS listed
 """
 COUNTED_TOGETHER: Final = 20_000
-"""Keys that one statement counts. PostgreSQL cancels statements that take too long."""
+"""Number of keys that one statement counts. PostgreSQL cancels statements that take too long."""
 HOMES_OF_HEADS: Final = """
 SELECT id FROM domain_keys WHERE EXISTS (SELECT 1 FROM keys WHERE keys.head_domain_key = domain_keys.id)
 """
@@ -68,13 +68,13 @@ WHERE keys.key_id = ? AND keys.head_hash = ? AND key_tokens.domain_key <> keys.h
 ON CONFLICT (domain_key, key_id) DO UPDATE SET head_hash = excluded.head_hash
 """
 TOGETHER: Final = 128
-"""Keys in one statement. Each statement releases the GIL, and then waits for the event loop to release it."""
+"""Keys are batched because each statement releases the GIL and then has to win it back from the event loop."""
 RESEALED: Final = "UPDATE rotations SET resealed = resealed + ?, last_reseal = ? WHERE number = ?"
 
 
 @cache
 def replace_heads(keys: int) -> str:
-    """Return the statement that replaces so many metadata records, if they are still as listed."""
+    """Return the statement that replaces ``keys`` metadata records, if they are unchanged since they were listed."""
     return f"""
 UPDATE keys SET head = new.column1, head_hash = new.column2, head_domain_key = new.column3
 FROM (VALUES {_rows(keys, "BLOB", "BLOB", "BLOB", "TEXT", "TEXT", "TEXT", "BLOB")}) AS new
@@ -85,7 +85,7 @@ AND keys.head_hash = new.column7
 
 @cache
 def replaced_heads(keys: int) -> str:
-    """Return the statement that selects, as one row, which of so many keys have these metadata records."""
+    """Return the query that selects, as one row, which of ``keys`` keys have the given metadata records."""
     return f"""
 SELECT group_concat(keys.key_id, ' ') FROM (VALUES {_rows(keys, "TEXT", "BLOB")}) AS new
 JOIN keys ON keys.key_id = new.column1 AND keys.head_hash = new.column2
@@ -94,7 +94,7 @@ JOIN keys ON keys.key_id = new.column1 AND keys.head_hash = new.column2
 
 @cache
 def replace_tokens(tokens: int) -> str:
-    """Return the statement that replaces so many tokens, if they are still as listed."""
+    """Return the statement that replaces ``tokens`` key tokens, if they are unchanged since they were listed."""
     return f"""
 UPDATE key_tokens SET domain_key = new.column1, token = new.column2
 FROM (VALUES {_rows(tokens, "BLOB", "BLOB", "TEXT", "BIGINT", "BLOB")}) AS new
@@ -103,13 +103,13 @@ WHERE key_tokens.key_id = new.column3 AND key_tokens.version = new.column4 AND k
 
 
 def _rows(rows: int, *types: str) -> str:
-    """Return the places for the values of so many rows. The first row says what types they have."""
+    """Return the placeholders for ``rows`` rows of values. The first row declares their types."""
     first = ", ".join(f"CAST(? AS {one})" for one in types)
     return ", ".join([f"({first})", *[f"({', '.join('?' * len(types))})"] * (rows - 1)])
 
 
 class SqlRemainingKeysReader(repository.RemainingKeysReader):
-    """Lists the records in a database."""
+    """Lists and counts the key records that are still under a domain key."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -120,13 +120,13 @@ class SqlRemainingKeysReader(repository.RemainingKeysReader):
         return [_listed(KeyId(key_id), list(group)) for key_id, group in groupby(rows, key=itemgetter(0))]
 
     async def count_under(self, domain_key: DomainKeyId) -> repository.RemainingKeys:
-        """Return the numbers of keys. Others may change keys while they are counted."""
+        """Count the keys under a domain key. Other processes may change keys during the count."""
         live = await self._count(COUNT, lambda after: _listing(domain_key, after, COUNTED_TOGETHER))
         left_behind = await self._count(COUNT_LEFT_BEHIND, lambda after: (domain_key, after, COUNTED_TOGETHER))
         return repository.RemainingKeys(live, left_behind)
 
     async def _count(self, statement: str, values: Callable[[KeyId], Sequence[Value]]) -> int:
-        """Count keys portion by portion. ``values`` returns those for the portion after a key."""
+        """Count keys in batches. ``values`` returns the query parameters for the batch after a key."""
         total, count, after = 0, COUNTED_TOGETHER, KeyId("")
         while count == COUNTED_TOGETHER:
             ((count, after),) = await self._database.scan(statement, values(after))
@@ -140,7 +140,7 @@ async def homes_of_heads(database: Database) -> list[bytes]:
 
 
 class SqlRewrapWriter(repository.RewrapWriter):
-    """Replaces the records in a database."""
+    """Stores rewrapped key records in the database."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -155,7 +155,7 @@ class SqlRewrapWriter(repository.RewrapWriter):
 
 
 def _listing(domain_key: DomainKeyId, after: KeyId, limit: int) -> tuple[Value, ...]:
-    """Return the values of ``IDS``."""
+    """Return the parameters of ``SELECT_KEY_IDS``."""
     return (domain_key, after, limit, domain_key, after, limit, limit)
 
 
@@ -171,7 +171,7 @@ async def _rewrap(
     recorder: ChangeRecorder,
     transaction: Transaction,
 ) -> repository.RewrapResult:
-    """Return the number of replaced keys, and whether other writers wait."""
+    """Store rewrapped records; return the number of replaced keys, and whether other writers are waiting."""
     changed = [(one, one.change) for one in moved if one.change is not None]
     named = {change.head_domain_key for _, change in changed}
     for domain_key in named.union(*({token.domain_key for token in change.tokens} for _, change in changed)):
@@ -213,14 +213,14 @@ async def _replace(
                 tokens += (token.domain_key, token.token, *place)
     count = len(tokens) // 5
     if count and await transaction.execute(replace_tokens(count), tokens) != count:
-        raise ConflictError("a key token is not as it was read")
+        raise ConflictError("a key token has changed since it was read")
     return replaced
 
 
 async def _replaced(
     changed: Sequence[tuple[repository.RewrapOutcome, KeyChange]], transaction: Transaction
 ) -> set[KeyId]:
-    """Return the keys that have their new metadata records. These are unique."""
+    """Return the keys that now have their new metadata records, each of which is unique."""
     wanted: list[Any] = []
     for one, change in changed:
         wanted += (one.listed.key_id, sha256(change.head))

@@ -42,7 +42,7 @@ _ID: Final = 16
 
 
 class SqlRotationRepository(RotationRepository):
-    """The rotations in a database."""
+    """Stores domain key rotations in the database."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -87,7 +87,7 @@ class SqlRotationRepository(RotationRepository):
 
 
 async def last_backup(database: Database) -> tuple[int, frozenset[DomainKeyId] | None] | None:
-    """Return when the last backup was taken, and the domain keys that it needs if they are known; None without any."""
+    """Return the time of the last backup and, if known, the domain keys that it needs; None if there is no backup."""
     rows = await database.fetch(_LAST_BACKUP)
     return (
         None

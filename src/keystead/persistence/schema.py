@@ -1,8 +1,8 @@
-"""The revisions of the database's schema, rendered to SQL for each engine (``migrations``).
+"""The revisions of the database schema, rendered to SQL for each engine (``migrations``).
 
-The table ``alembic_version`` has the newest revision that was applied and, while an upgrade is not finished, also the
-oldest one whose versions of Keystead may still use the database. Later revisions only add to what these versions use
-(``docs/adr/0044-one-format-level.md``).
+The table ``alembic_version`` holds the newest applied revision. During an unfinished upgrade it also holds the oldest
+revision whose Keystead versions may still use the database. Later revisions only add to the schema that those versions
+use (``docs/adr/0044-one-format-level.md``).
 """
 
 from collections.abc import Sequence
@@ -28,7 +28,7 @@ INSERT INTO alembic_version (version_num) VALUES ('{1}');
 
 
 class Revision(NamedTuple):
-    """One step of the schema."""
+    """One schema migration, rendered to SQL."""
 
     id: str
     """``0001`` and so on; later ones are greater."""
@@ -42,9 +42,9 @@ def revisions(engine: str) -> list[Revision]:
 
 
 def require_known(installed: Sequence[str], known: Sequence[Revision]) -> None:
-    """Raise OperatorError if this version of Keystead must not use the database any more.
+    """Raise OperatorError if this version of Keystead must no longer use the database.
 
-    ``installed`` has the revisions that ``INSTALLED`` returns; none without a schema.
+    ``installed`` is the result of ``SELECT_INSTALLED_REVISIONS``; it is empty if there is no schema.
     """
     if installed and installed[0] not in {one.id for one in known}:
         raise OperatorError(
@@ -68,13 +68,13 @@ def additions_undone(installed: Sequence[str], downgrades: Sequence[Revision]) -
 
 
 class SqlLevelRepository:
-    """The format level of an installation, as the database's oldest usable revision tells it."""
+    """Stores the format level of an installation, which follows from the database's oldest usable revision."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
 
     async def level(self) -> int:
-        """Return the level in force; raises RepositoryUnavailable."""
+        """Return the current format level; raises RepositoryUnavailable."""
         return level_of_revision((await self._database.fetch(INSTALLED))[0][0])
 
     async def raise_level(self, level: int) -> None:

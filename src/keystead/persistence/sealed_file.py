@@ -1,8 +1,8 @@
 """A small file of one service, sealed under a key in another file (both mode 0600, for this service's user only).
 
-The file begins with a header, which is authenticated. Format 1 has only its number. Format 2, for a file that several
-hosts share, has an increasing generation after it, so that an older file can be recognized. Format 3 also names its
-key, which can be replaced: the two names of key files take turns, so that the former key is there until nothing rests
+The file starts with an authenticated header. In format 1 the header is only the format number. Format 2, for a file
+that several hosts share, adds an increasing generation, so that an older file can be recognized. Format 3 also adds the
+ID of its key, which can be rotated: two key file names alternate, so that the old key remains until nothing is sealed
 under it (``spec/register.md``).
 """
 
@@ -19,29 +19,28 @@ from keystead.primitives.secret import Secret
 KEY_SIZE: Final = 32
 KEY_ID: Final = 8
 MAX_GENERATION: Final = 2**62
-"""For files of other hosts. The database stores generations in 63 bits, and later changes need room."""
+"""Limit for files from other hosts. The database stores generations in 63 bits, and later changes need headroom."""
 _LOCAL: Final = b"\x01"
 _SHARED: Final = b"\x02"
 _KEYED: Final = b"\x03"
 _GENERATION: Final = 8
 _HEADERS: Final = {_LOCAL: 1, _SHARED: 1 + _GENERATION, _KEYED: 1 + KEY_ID + _GENERATION}
-"""Size of the header by format."""
 FINGERPRINT_BYTES: Final = _HEADERS[_KEYED] + NONCE
 """Length of the prefix that distinguishes sealed files, because it includes the random nonce."""
 
 
 def sealed_file(name: str) -> str:
-    """Return the name of the file with a register."""
+    """Return the file name of a sealed store."""
     return f"{name}.sealed"
 
 
 def key_file(name: str) -> str:
-    """Return the name of the file with the first sealing key of a register."""
+    """Return the file name of a sealed store's first sealing key."""
     return f"{name}.key"
 
 
 def key_files(name: str) -> tuple[str, str]:
-    """Return both names of files with a sealing key."""
+    """Return both file names that a store's sealing key can have."""
     return key_file(name), f"{name}.key-2"
 
 
@@ -53,7 +52,7 @@ def key_id(key: Secret) -> bytes:
 
 
 class SealedFile:
-    """``NAME.sealed`` beside its key."""
+    """The encrypted file ``NAME.sealed`` and its sealing key."""
 
     def __init__(self, disk: Disk, name: str, label: Label, randomness: Randomness, *, keyed: bool = False) -> None:
         """Open the file; the first start creates the sealing key.
@@ -68,7 +67,7 @@ class SealedFile:
         self._keyed = keyed
         self._last_content: bytes | None = None
         self._known: tuple[bytes, Secret] | None = None
-        """The key that was used last, with the id in the header."""
+        """The key ID from the last header that was read, and its key."""
         self.publish: Callable[[bytes, int], None] = lambda _sealed, _generation: None
         """Called with each new file, and its generation or 0, before it is stored. If it raises, nothing changes."""
         self.validate: Callable[[bytes], object] = lambda _content: None
@@ -80,7 +79,7 @@ class SealedFile:
 
     @property
     def key(self) -> Secret:
-        """The key that the file rests under; raises SealError, FormatError."""
+        """The key that the file is sealed under; raises SealError, FormatError."""
         return self.current()[1]
 
     def current(self) -> tuple[bytes | None, Secret]:
@@ -113,7 +112,7 @@ class SealedFile:
         return None if sealed is None else self.opened(sealed)
 
     def read_sealed(self) -> bytes | None:
-        """Return the file as it is stored, whose key is at hand then. Until it changes, it counts as unchanged."""
+        """Return the sealed file and cache its key. The file then counts as unchanged until it is next modified."""
         self._last_content, _ = self.current()
         return self._last_content
 
@@ -138,16 +137,17 @@ class SealedFile:
         return self.seal(content, self._next_generation(self.generation_of(before), is_keyed=self.is_keyed(before)))
 
     def rests_under(self, key: Secret) -> bool:
-        """Whether the file names this key."""
+        """Whether the file's header has the ID of this key."""
         sealed = self.sealed
         return sealed is not None and sealed[:1] == _KEYED and _header_of(sealed)[1 : 1 + KEY_ID] == key_id(key)
 
     def save_under_new_key(self, content: bytes, *, after: int = 0, key: Secret | None = None) -> None:
-        """Replace content and key, durably. The generation is higher than ``after``. The former key is destroyed.
+        """Durably replace the content and the key, with a generation above ``after``, and destroy the old key.
 
-        The new key is random unless others chose this ``key``.
+        The new key is ``key`` if given, and random otherwise.
 
-        If this ends early, the content is the former one or the new one, and opens. Call ``forget_former_key`` then.
+        If this is interrupted, the file has either the old or the new content and can be opened. Call
+        ``destroy_old_key`` then.
         """
         before, key = self.sealed, key or Secret.random(KEY_SIZE, self._randomness)
         generation = self._next_generation(max(self.generation_of(before), after), is_keyed=True)
@@ -164,9 +164,9 @@ class SealedFile:
         return self._seal(content, key, _SHARED + _number(generation) if generation else _LOCAL)
 
     def put(self, sealed: bytes, key: Secret | None = None) -> None:
-        """Replace the sealed file by one from another host, durably, with its ``key`` if this host lacks it.
+        """Durably replace the sealed file with one from another host, and store its ``key`` if given.
 
-        It counts as changed. Raises SealError, FormatError, and changes nothing, unless it opens.
+        The file then counts as changed. Raises SealError or FormatError, and changes nothing, if it cannot be opened.
         """
         self.validate(opened(sealed, key or self.key_of(sealed), self._label))
         if self.generation_of(sealed) >= MAX_GENERATION:
@@ -179,7 +179,7 @@ class SealedFile:
         self.forget_former_key()
 
     def forget_former_key(self) -> None:
-        """Destroy the key that the file does not rest under, if there is one.
+        """Destroy the key that the file is not sealed under, if there is one.
 
         The directory must be locked: another process may be about to use that key.
         """
@@ -263,7 +263,7 @@ def opened(sealed: bytes, key: Secret, label: Label) -> bytes:
 
 
 class Header(NamedTuple):
-    """What can be read of a sealed file without its key. It is not authenticated then."""
+    """The unauthenticated header of a sealed file, which can be read without its key."""
 
     key_id: bytes
     """Empty if the file does not name its key."""

@@ -1,4 +1,4 @@
-"""The database user of each service in the hosts' own database, and its rights (``spec/own-database.md``)."""
+"""Each service's user and privileges in the built-in PostgreSQL cluster (``spec/own-database.md``)."""
 
 from collections.abc import Collection, Mapping
 from pathlib import Path
@@ -7,7 +7,7 @@ from typing import Final
 from keystead.core.protocols.introductions import CLIENT_USER
 
 OWNER_ROLE: Final = "coordinator"
-"""It upgrades the schema, so it acts as the owner of the database."""
+"""The coordinator upgrades the schema, so it acts as the owner of the database."""
 _READ: Final = "SELECT"
 _WRITE: Final = "SELECT, INSERT, UPDATE"
 _WRITE_AND_DELETE: Final = f"{_WRITE}, DELETE"
@@ -26,36 +26,36 @@ GRANTS: Final[Mapping[str, Mapping[str, str]]] = {
     "authentication": dict.fromkeys(("registers", "writers"), _WRITE),
     "keystores": dict.fromkeys(("registers", "leases", "writers"), _WRITE),
 }
-"""The privileges of each other role, by table."""
+"""The privileges of each other service, by table."""
 ROLES: Final = (OWNER_ROLE, *GRANTS)
 _STANDBY_READERS: Final = ("cryptography", "storage")
-"""These compare the positions of the servers, which only members of ``pg_read_all_stats`` see."""
+"""These services compare the servers' WAL positions, which only members of ``pg_read_all_stats`` can see."""
 
 CREDENTIALS_FOLDER: Final = "users"
-"""Beside the file of servers. Has the certificate and key of each role, which only that role can read."""
+"""Next to the server list file. Holds each service's certificate and key, readable only by that service."""
 ACTIVE_MARKER: Final = "users-active"
-"""Beside the file of servers. The agent creates it when all servers admit these certificates."""
+"""Next to the server list file. The database agent creates it once all servers accept these certificates."""
 
 
 def format_user_name(role: str) -> str:
-    """Return the database user of a role, which is also the common name of its certificate."""
+    """Return the database user of a service, which is also the common name of its certificate."""
     return f"{CLIENT_USER}_{role}"
 
 
 def locate_credentials(public_folder: Path, role: str) -> Path:
-    """Return the file with the certificate and key of a role."""
+    """Return the file with the certificate and key of a service."""
     return public_folder / CREDENTIALS_FOLDER / f"{role}.pem"
 
 
 def locate_certificate(public_folder: Path, role: str) -> Path:
-    """Return the file with only its certificate."""
+    """Return the file with only the certificate of a service."""
     return public_folder / CREDENTIALS_FOLDER / f"{role}.crt"
 
 
 def find_active_user(servers_file: Path, shared_certificate: Path) -> tuple[str, Path] | None:
-    """Return the user and credentials that replace the host's shared ones, once they do.
+    """Return the service's own database user and credentials; None until they replace the host's shared ones.
 
-    A role is known by the directory in which its URL has the shared certificate. So no configuration has to change.
+    The service is identified by the directory of the shared certificate in its URL, so no configuration has to change.
     """
     role, public_folder = shared_certificate.parent.name, servers_file.parent
     if role not in ROLES or not (public_folder / ACTIVE_MARKER).exists():
@@ -64,7 +64,7 @@ def find_active_user(servers_file: Path, shared_certificate: Path) -> tuple[str,
 
 
 def build_grant_script(tables: Collection[str]) -> str:
-    """Return one statement that creates the users, and gives them exactly their rights on those tables that exist."""
+    """Return one statement that creates the users and grants exactly their privileges on the existing tables."""
     statements = [
         f"IF to_regrole('{user}') IS NULL THEN CREATE USER {user}; END IF" for user in map(format_user_name, ROLES)
     ]

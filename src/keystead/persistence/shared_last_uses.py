@@ -1,4 +1,4 @@
-"""The row by which hosts share when access keys were last used (``spec/last-used.md``)."""
+"""The database row through which hosts share when access keys were last used (``spec/last-used.md``)."""
 
 from typing import Final
 

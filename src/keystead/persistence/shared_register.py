@@ -1,7 +1,8 @@
-"""Keeps a sealed file of this host equal to the newest generation in the shared database.
+"""Synchronizes a host's sealed store (identity store or key store registry) with the shared database.
 
-The file is what this host remembers durably. So a database that was rolled back, or that lost changes in a failover,
-cannot bring back an older register, with access keys that were revoked since: the newer one is stored there again.
+The local file is the host's durable copy. A database that was rolled back, or that lost changes in a failover,
+therefore cannot bring back an older store with access keys that were since revoked: the host writes its newer store to
+the database again.
 """
 
 from collections.abc import Callable
@@ -14,7 +15,7 @@ from keystead.persistence.sealed_file import SealedFile
 
 CREDENTIALS: Final = "credentials"
 KEY_STORES: Final = "key-stores"
-"""Names of registers in the database."""
+"""The names of the sealed stores in the database."""
 NEWEST: Final = "SELECT content FROM registers WHERE name = ?"
 _PUT_ANYWAY: Final = """
 INSERT INTO registers (name, generation, content) VALUES (?, ?, ?) ON CONFLICT (name) DO UPDATE
@@ -23,13 +24,13 @@ PUT: Final = f"{_PUT_ANYWAY} WHERE registers.generation < excluded.generation"
 
 
 async def newest(database: Database, name: str) -> bytes | None:
-    """Return the sealed register in the database; None if no host has shared one."""
+    """Return a sealed store from the database; None if no host has shared it."""
     rows = await database.fetch(NEWEST, (name,))
     return rows[0][0] if rows else None
 
 
 class SharedRegister:
-    """One register. Its content is opaque to the database."""
+    """A sealed store that hosts share through the database, which cannot read its content."""
 
     def __init__(
         self,
@@ -39,10 +40,10 @@ class SharedRegister:
         went_back: Callable[[], None] = lambda: None,
         reconcile: Callable[[bytes], None] = lambda _stored: None,
     ) -> None:
-        """``went_back`` is called whenever the database has an older register than this host.
+        """``on_rollback`` is called whenever the database has an older store than this host.
 
-        ``reconcile`` first gets any other register of the same or a higher generation. It may replace the file with
-        that one, or with a merged one of a still higher generation.
+        ``reconcile`` is called first with any different store of the same or a higher generation. It may replace the
+        local file with that store, or with a merged one of a still higher generation.
         """
         self._reconcile = reconcile
         self._database = database
@@ -51,11 +52,11 @@ class SharedRegister:
         self._went_back = went_back
 
     async def synchronize(self, *, adopt: bool = False) -> None:
-        """Take over a newer register from the database, or store this host's newer one there.
+        """Adopt a newer store from the database, or write this host's newer store to the database.
 
-        Raises StateMismatch if both are of the same generation but differ, unless ``adopt`` takes that of the database.
-        Raises SealError or FormatError if the one in the database was not made by this service, UnknownSealingKey if
-        another host has its key, RepositoryError.
+        Raises StateMismatch if both have the same generation but differ, unless ``adopt`` selects the database's.
+        Raises SealError or FormatError if this service did not create the database's store, UnknownSealingKey if only
+        another host has its key, and RepositoryError.
         """
         stored = await newest(self._database, self._name)
         own = self._file.sealed
@@ -79,23 +80,23 @@ class SharedRegister:
             self._file.put(stored)
 
     async def publish(self, sealed: bytes, generation: int, *, force: bool = False) -> None:
-        """Store a register in the database.
+        """Write a sealed store to the database.
 
-        Raises ConflictError unless it is newer than the one there, which does not matter with ``force``.
+        Raises ConflictError unless it is newer than the database's, or ``force`` is set.
         """
 
         async def work(transaction: Transaction) -> None:
             if await transaction.execute(_PUT_ANYWAY if force else PUT, (self._name, generation, sealed)):
                 return
             rows = await transaction.fetch(NEWEST, (self._name,))
-            if rows[0][0] != sealed:  # else an attempt that got no answer has stored it
+            if rows[0][0] != sealed:  # otherwise an earlier attempt stored it, but its response was lost
                 raise ConflictError("another host has changed the register")
 
         with durable(Step.REGISTER):
             await self._database.write(work)
 
     async def _share(self, own: bytes) -> None:
-        """Store the register of a host that has not shared it before."""
+        """Publish the store of a host that has not shared it before."""
         sealed = self._file.seal(self._file.opened(own), 1)
         await self.publish(sealed, 1)
         self._file.put(sealed)

@@ -22,15 +22,15 @@ from keystead.persistence import database, schema
 
 
 class WriteQueue:
-    """Has processes write in turn, and shows them that one is waiting, by a lock (flock(2)) on the database's folder.
+    """Makes processes take turns writing, and shows when one is waiting, with flock(2) on the database's directory.
 
-    With SQLite alone, each would try again and again. Of many, one could be unlucky until its time is up. The kernel
-    releases the lock if the process dies. The database file itself cannot be locked: closing it would release
-    SQLite's own locks (fcntl(2)).
+    With SQLite alone, each process would poll for the lock, and one of many could starve until it times out. The kernel
+    releases the lock if the process dies. The database file itself cannot be locked: closing it would release SQLite's
+    own locks (fcntl(2)).
     """
 
     def __init__(self, database: Path) -> None:
-        """Open the folder; raises RepositoryUnavailable."""
+        """Open the database's directory; raises RepositoryUnavailable."""
         try:
             self._folder = os.open(database.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError as error:
@@ -38,7 +38,7 @@ class WriteQueue:
 
     @contextmanager
     def waiting(self) -> Iterator[None]:
-        """Be the only process that waits for SQLite's lock, within the block."""
+        """Make this the only process that waits for SQLite's lock, for the duration of the block."""
         with suppress(OSError):  # the file system has no such locks; ``others_wait`` returns True then
             fcntl.flock(self._folder, fcntl.LOCK_EX)
         try:
@@ -47,7 +47,7 @@ class WriteQueue:
             self._unlock()
 
     def others_wait(self) -> bool:
-        """Whether another process is waiting, or may be. Must not be called while ``waiting``."""
+        """Whether another process is waiting, or may be. Must not be called within ``take_turn``."""
         try:
             fcntl.flock(self._folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
@@ -56,7 +56,7 @@ class WriteQueue:
         return False
 
     def close(self) -> None:
-        """Close the folder."""
+        """Close the directory."""
         os.close(self._folder)
 
     def _unlock(self) -> None:
@@ -67,14 +67,14 @@ class WriteQueue:
 T = TypeVar("T")
 Connection: TypeAlias = sqlite3.Connection
 Job: TypeAlias = Callable[[Connection], T]
-"""One caller's work in a transaction. If it raises, its own changes are undone, and no others."""
+"""A function that runs in a shared transaction. If it raises, only its own changes are rolled back."""
 
 READ_TIMEOUT: Final = 0.1
-"""Seconds that a reader waits for a lock. That blocks the event loop, and happens only during a recovery."""
+"""How long a reader waits for a lock. That blocks the event loop, and happens only during a recovery."""
 WRITE_TIMEOUT: Final = 2.0
-"""Seconds that a writer waits for the writer of another process."""
+"""How long a writer waits for the writer of another process."""
 MAX_GROUP: Final = 256
-"""Limit for changes that share one transaction, and so one sync."""
+"""Writes that share a transaction also share one disk sync."""
 _MAX_VALUE: Final = 4 * 1024 * 1024
 MAX_LOG: Final = 4 * 1024 * 1024
 """Size in bytes above which the write-ahead log is copied into the database.
@@ -121,7 +121,7 @@ def connected_to_read(path: Path) -> Iterator[Connection]:
 
 
 def merge_log(path: Path) -> None:
-    """Move the write-ahead log into a database that nobody uses, so that one file has everything.
+    """Merge the write-ahead log into an idle database, so that a single file contains all data.
 
     Raises RepositoryUnavailable.
     """
@@ -133,7 +133,7 @@ def merge_log(path: Path) -> None:
 
 
 def unavailable(error: sqlite3.Error) -> RepositoryUnavailable:
-    """Return the error for a failure of the database. It has the kind of failure, never its text."""
+    """Convert a database failure to RepositoryUnavailable, with the error's name but never its message."""
     name = getattr(error, "sqlite_errorname", type(error).__name__)
     return (RepositoryBusy if name.startswith("SQLITE_BUSY") else RepositoryUnavailable)(
         f"the database failed ({name})"
@@ -149,7 +149,7 @@ def upgrade(path: Path) -> None:
 
 
 def undo_upgrade(path: Path) -> bool:
-    """Remove what came after the oldest usable revision, and return whether there was anything.
+    """Revert the schema to the oldest usable revision, and return whether anything changed.
 
     Raises RepositoryUnavailable.
     """
@@ -286,7 +286,7 @@ def _completed(work: Coroutine[Any, Any, T]) -> T:
         result: T = end.value
         return result
     work.close()
-    raise RuntimeError("the work waits for something else than its transaction")
+    raise RuntimeError("the work awaited something other than its transaction")
 
 
 class WriterThread:

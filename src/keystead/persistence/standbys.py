@@ -1,6 +1,6 @@
-"""Follows the servers of a PostgreSQL database, and reads from a standby while there is no primary.
+"""Monitors the servers of a PostgreSQL database, and reads from a standby while there is no primary.
 
-``core.standbys`` judges which standby may be read, and for how long.
+``core.standbys`` decides which standby may be read, and for how long.
 """
 
 import asyncio
@@ -16,9 +16,8 @@ from keystead.persistence.key_reader import SqlKeyReader
 from keystead.persistence.postgresql import PostgresqlDatabase, each_server
 
 LOOK: Final = 0.25
-"""Seconds between two questions to a server."""
 _RECONSIDERED: Final = 0.1
-"""Seconds after which a query that has no answer yet may go to another server."""
+"""A query without a response after this long may also be sent to another server."""
 _POSITION: Final = """
 SELECT is_primary,
 CAST(CASE WHEN is_primary THEN pg_current_wal_flush_lsn() ELSE pg_last_wal_replay_lsn() END - '0/0' AS BIGINT),
@@ -26,14 +25,14 @@ CASE WHEN is_primary THEN CAST(CAST('x' || left(pg_walfile_name(pg_current_wal_f
 ELSE (SELECT received_tli FROM pg_stat_wal_receiver WHERE status = 'streaming') END
 FROM (SELECT NOT pg_is_in_recovery()) AS server (is_primary)
 """
-"""The names of the log's files begin with the timeline. Users without the role ``pg_monitor`` see none on standbys."""
+"""WAL file names start with the timeline. Users without the role ``pg_monitor`` see no timeline on standbys."""
 
 
 class PostgresqlStandbys(Queries):
-    """Runs queries whose answers may lack the newest changes. Belongs to one event loop."""
+    """Runs queries whose results may lack the newest changes. Owned by one event loop."""
 
     def __init__(self, url: str, database: PostgresqlDatabase, primary: Queries, clock: Clock, longest: float) -> None:
-        """``primary`` leads to the ``database`` of this URL; a standby may lack the changes of ``longest`` seconds."""
+        """``primary`` queries the ``database`` at this URL. A standby may lag by up to ``max_lag_seconds``."""
         self._url = url
         self._database = database
         self._primary = primary
@@ -41,7 +40,7 @@ class PostgresqlStandbys(Queries):
         self._servers = Servers(longest)
         self._each: dict[str, PostgresqlDatabase] = {}
         self._reached: str | None = None
-        """The primary to which the connections of the database lead."""
+        """The primary that the database's connection pool is connected to."""
         self.reader = SqlKeyReader(self)
 
     def are_read(self) -> bool:
@@ -49,9 +48,10 @@ class PostgresqlStandbys(Queries):
         return bool(self._servers.readable(self._clock.monotonic()))
 
     async def fetch(self, statement: str, values: Sequence[Value] = ()) -> Rows:
-        """Return the rows of a query. If they are a standby's, ``are_read`` holds when this returns.
+        """Return the rows of a query. If they come from a standby, ``is_reading_standby`` is true on return.
 
-        A server that has not answered yet is not given up for another one: on a busy host they might take turns.
+        A pending query is not cancelled in favor of another server: on a busy host, the servers might alternate
+        forever.
         """
         asking: dict[str | None, asyncio.Future[Rows]] = {}
         try:
@@ -68,10 +68,10 @@ class PostgresqlStandbys(Queries):
         finally:
             for answer in asking.values():
                 if not answer.cancel():
-                    answer.exception()  # or the event loop reports that nobody has looked
+                    answer.exception()  # otherwise asyncio logs that the exception was never retrieved
 
     async def run(self, report: Callable[[bool], None]) -> None:
-        """Follow the servers until cancelled; ``report`` is told whenever ``are_read`` changes."""
+        """Monitor the servers until cancelled; call ``report`` whenever ``is_reading_standby`` changes."""
         looking: dict[str, asyncio.Task[None]] = {}
         were_read = False
         async with asyncio.TaskGroup() as tasks:
@@ -88,7 +88,7 @@ class PostgresqlStandbys(Queries):
                     report(were_read)
 
     async def _reach_primaries(self) -> None:
-        """Lead the database to each new primary. Connections to a host that has vanished each take seconds to fail."""
+        """Reconnect the database to each new primary. Each connection to a vanished host would take seconds to fail."""
         while True:
             await asyncio.sleep(LOOK)
             primary = next(iter(self._servers.primaries(self._clock.monotonic())), self._reached)
@@ -113,7 +113,7 @@ class PostgresqlStandbys(Queries):
             server.abandon()
 
     def _sources(self) -> Sequence[str | None]:
-        """Return the standbys that may be read, or a primary that the database has not reached, or None for it."""
+        """Return the readable standbys, or else a new primary, or else None for the connected primary."""
         now = self._clock.monotonic()
         new = [one for one in self._servers.primaries(now)[:1] if one != self._reached]
         return self._servers.readable(now) or new or [None]

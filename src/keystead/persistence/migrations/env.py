@@ -1,4 +1,4 @@
-"""What Alembic runs to render revisions to SQL."""
+"""The Alembic environment that renders revisions to SQL."""
 
 from alembic import context
 
