@@ -2,7 +2,7 @@
 
 from hypothesis import given
 from hypothesis import strategies as st
-from msgspec.structs import asdict
+from msgspec.structs import astuple
 
 from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersion
 from keystead.core.identities.register import Identity, LongTermKey
@@ -32,7 +32,7 @@ STORES = st.builds(
 
 def list_tables(index):
     """Return the content of an index in a form that can be compared."""
-    return asdict(index) | {"names": vars(index.names), "session_ends": vars(index.session_ends)}
+    return [getattr(table, "__dict__", table) for table in astuple(index)]
 
 
 @given(st.lists(STORES, min_size=2, max_size=4))
