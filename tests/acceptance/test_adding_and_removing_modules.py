@@ -60,5 +60,5 @@ def test_no_request_fails_while_modules_are_added_and_removed(tmp_path: Path) ->
         assert service.stop() == 0
     with running(tmp_path / "data") as service:
         wait_for_states(service, {"module-2": "live", "module-3": "live"})
-        with pytest.raises(AssertionError, match="no process plays"):
+        with pytest.raises(AssertionError, match="no process is running"):
             service.role("module-1")

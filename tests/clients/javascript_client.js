@@ -1,4 +1,4 @@
-// The AWS SDK for JavaScript v3 as a customer: takes ids of keys as JSON, prints as JSON what came of each call.
+// The AWS SDK for JavaScript v3 as a client: takes key IDs as JSON, and prints the result of each call as JSON.
 // Endpoint, region and credentials are those of `keystead env`. With `v4a` it signs by AWS Signature Version 4A.
 
 import { DecryptCommand, EncryptCommand, KMSClient, SignCommand, VerifyCommand } from "@aws-sdk/client-kms";

@@ -1,4 +1,4 @@
-// The AWS SDK for JavaScript v3 takes the role that the environment leads to, and prints random bytes of the service.
+// The AWS SDK for JavaScript v3 assumes the role that the environment names, and prints random bytes from KMS.
 
 import { GenerateRandomCommand, KMSClient } from "@aws-sdk/client-kms";
 

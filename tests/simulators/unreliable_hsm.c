@@ -1,10 +1,14 @@
-/* A PKCS #11 library that is SoftHSM with faults: it returns the values that a test chooses, before SoftHSM is asked.
+/* A PKCS #11 library that wraps SoftHSM and injects the return values that a test chooses.
  *
- * Compiled by soft_hsm.py, which defines SOFTHSM (the real library) and FOLDER. There the file "faults" has a line
- * "C_Decrypt 48 2" for each function that is to fail, with the return value and how often; "calls" gets a line for each
- * call that is made; if there is a file "cloudhsm", logins, AES-GCM and templates are as with AWS CloudHSM, and with
- * "yubihsm", templates of new secrets are as with YubiHSM 2. "generated" and "unwrapped" get the label of each key that
- * came into being in these ways, and "codes" each code that C_Sign computes.
+ * soft_hsm.py compiles it, and defines SOFTHSM (the real library) and FOLDER, a directory with these files:
+ *
+ *   faults     one line such as "C_Decrypt 48 2" per function that should fail: return value and number of calls
+ *   cloudhsm   if it exists, logins, AES-GCM and templates behave as with AWS CloudHSM
+ *   yubihsm    if it exists, templates of new secrets behave as with YubiHSM 2
+ *   calls      receives a line for each call
+ *   generated  receives the label of each generated key
+ *   unwrapped  receives the label of each unwrapped key
+ *   codes      receives each authentication code that C_Sign computes
  */
 
 #include <dlfcn.h>
@@ -92,7 +96,7 @@ static const attribute *find(const attribute *template, ulong count, ulong type)
     return NULL;
 }
 
-/* AWS CloudHSM takes no attributes about uses that a generic secret cannot have. SoftHSM gives them if none forbids. */
+/* AWS CloudHSM rejects usage attributes that a generic secret cannot have. SoftHSM enables them by default. */
 static ulong as_with_cloudhsm(const attribute *template, ulong *count, attribute *made)
 {
     static const ulong uses[] = { ENCRYPT, DECRYPT, WRAP, UNWRAP, DERIVE };
@@ -108,7 +112,7 @@ static ulong as_with_cloudhsm(const attribute *template, ulong *count, attribute
     return OK;
 }
 
-/* YubiHSM 2 wants a key type for HMAC instead of a length, and has no keys of a session. */
+/* YubiHSM 2 requires an HMAC key type instead of a length, and has no session keys. */
 static ulong as_with_yubihsm(const attribute *template, ulong *count, attribute *made)
 {
     static ulong type = GENERIC_SECRET, size = 64;
@@ -126,7 +130,7 @@ static ulong as_with_yubihsm(const attribute *template, ulong *count, attribute 
     return OK;
 }
 
-/* Replace the template of a secret by that for SoftHSM, or return the error of the device that the test wants. */
+/* Translate the template of a secret for SoftHSM, or return the error that the emulated device would. */
 static ulong adapt(attribute **template, ulong *count, attribute *made)
 {
     ulong result = OK;
@@ -141,7 +145,7 @@ static ulong adapt(attribute **template, ulong *count, attribute *made)
     return result;
 }
 
-/* A function of SoftHSM, by its place in the function list, behind the faults of the test. */
+/* Wraps a SoftHSM function, given by its index in the function list, with the test's faults. */
 #define FAULTY(place, name, parameters, arguments)                                         \
     enum { AT_##name = place };                                                            \
     static ulong name parameters                                                           \

@@ -1,4 +1,4 @@
-// The AWS SDK for Go takes the role that the environment leads to, and prints random bytes of the service.
+// The AWS SDK for Go assumes the role that the environment names, and prints random bytes from KMS.
 package main
 
 import (

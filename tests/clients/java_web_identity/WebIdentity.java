@@ -1,7 +1,7 @@
 import java.util.HexFormat;
 import software.amazon.awssdk.services.kms.KmsClient;
 
-/** The AWS SDK for Java takes the role that the environment leads to, and prints random bytes of the service. */
+/** The AWS SDK for Java assumes the role that the environment names, and prints random bytes from KMS. */
 public class WebIdentity {
   public static void main(String[] arguments) {
     try (KmsClient kms = KmsClient.create()) {
