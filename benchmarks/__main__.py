@@ -33,16 +33,16 @@ NAMES: Final = (
 def main() -> None:
     """Run the benchmarks named on the command line, or all, and print the results."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join(NAMES)}; all if none is named")
-    parser.add_argument("--seconds", type=float, default=4.0, help="how long one load lasts (default: 4)")
-    parser.add_argument("--rounds", type=int, default=3, help="how often it is repeated (default: 3)")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"any of {', '.join(NAMES)} (default: all)")
+    parser.add_argument("--seconds", type=float, default=4.0, help="duration of each load in seconds (default: 4)")
+    parser.add_argument("--rounds", type=int, default=3, help="repetitions of each load (default: 3)")
     parser.add_argument(
         "--keys", type=int, default=100_000, help="keys for memory, rotation, database and scale (default: 100000)"
     )
     parser.add_argument("--json", action="store_true", help="print JSON")
     arguments = parser.parse_args()
     if unknown := set(arguments.names) - set(NAMES):
-        parser.error(f"there is no {', '.join(sorted(unknown))}")
+        parser.error(f"unknown benchmark: {', '.join(sorted(unknown))}")
     options = Options(seconds=arguments.seconds, rounds=arguments.rounds, keys=arguments.keys)
     sections: dict[str, list[Figure]] = {}
     for name in arguments.names or NAMES:

@@ -1,4 +1,4 @@
-"""Encrypt and batches of it beside those of OpenBao's Transit engine: one key, 64 bytes in each item."""
+"""Compares Encrypt and EncryptBatch with OpenBao's Transit engine: one key, 64 bytes per item."""
 
 from base64 import b64encode
 from collections import defaultdict
@@ -27,10 +27,10 @@ class Comparison:
 
     name: str
     items: int
-    """In each request."""
+    """Items per request."""
     connections: int
     different: int
-    """Requests that are made beforehand and sent in turn."""
+    """The number of distinct requests, which are prepared in advance and sent in turn."""
     goal: str
 
     @property
@@ -49,7 +49,7 @@ BATCH: Final = Comparison("EncryptBatch", 400, 8, 50, "60,000 on two cores; twic
 
 
 def measure(options: Options) -> list[Figure]:
-    """Return items a second and processor time for each item of both servers, in turn."""
+    """Return items per second and CPU time per item for both servers, whose loads alternate."""
     with started() as service, openbao.running() as (port, process):
         signs = signer(service)
         key = new_key(signs)

@@ -1,4 +1,4 @@
-"""Sends signed requests concurrently and collects the answers."""
+"""Sends signed requests concurrently and collects the responses."""
 
 import asyncio
 import ssl
@@ -11,12 +11,12 @@ CONNECTIONS = 32
 
 
 def answers(port: int, requests: Sequence[bytes], *, tls: bool = False) -> list[Any]:
-    """Return the decoded answer to each request, in order; raises RuntimeError for an error."""
+    """Return the decoded response to each request, in order; raises RuntimeError for an error response."""
     return asyncio.run(_answers(port, requests, trusting() if tls else None))
 
 
 def trusting() -> ssl.SSLContext:
-    """Return a context for servers that were just started here, whose certificates nobody knows."""
+    """Return a TLS context for the benchmark's own servers, whose certificates are self-signed."""
     return ssl._create_unverified_context()  # noqa: S323, SLF001
 
 
@@ -42,10 +42,10 @@ async def _answers(port: int, requests: Sequence[bytes], tls: ssl.SSLContext | N
 
 
 async def _answer(reader: asyncio.StreamReader) -> tuple[Any, bool]:
-    """Return the content of an answer, and whether the connection ends with it."""
+    """Return the content of a response, and whether the connection closes after it."""
     head = (await reader.readuntil(b"\r\n\r\n")).lower()
     length = int(head.partition(b"content-length:")[2].partition(b"\r\n")[0])
     body = await reader.readexactly(length)
     if not head.startswith(b"http/1.1 200 "):
-        raise RuntimeError(f"refused: {body!r}")
+        raise RuntimeError(f"request failed: {body!r}")
     return msgspec.json.decode(body), b"connection: close" in head

@@ -1,4 +1,4 @@
-"""Encrypt on more and more processor cores, beside OpenBao's Transit engine on as many."""
+"""Compares Encrypt with OpenBao's Transit engine on increasing numbers of CPU cores."""
 
 import time
 from collections import defaultdict
@@ -23,16 +23,15 @@ from tests.acceptance.service import Service
 
 NUMBERS: Final = (2, 4, 8, 16)
 CONNECTIONS: Final = 16
-"""For each core."""
 FEW: Final = 2
-"""For each core, so that hardly any requests travel together."""
+"""So few that hardly any requests share a frame."""
 GOAL: Final = "at most half of OpenBao's"
 _KINDS: Final = {"cryptography": "front end", "authentication": "authentication service", "module": "module"}
-"""Processes that a request passes, by the names of their configurations."""
+"""The processes on a request's path, by the names of their configuration files."""
 
 
 class Result(NamedTuple):
-    """What one load of a server showed."""
+    """The result of one load of a server."""
 
     rate: float
     spent: float
@@ -54,7 +53,7 @@ def measure(options: Options) -> list[Figure]:
 
 
 def _measured(cores: Cores, options: Options, *, tls: bool) -> Iterator[Figure]:
-    """Return the medians on so many cores."""
+    """Yield the medians on these cores."""
     our_results, their_results, with_few = list[Result](), list[Result](), list[Result]()
     with (
         _keystead(cores, tls=tls) as service,
@@ -81,7 +80,7 @@ def _measured(cores: Cores, options: Options, *, tls: bool) -> Iterator[Figure]:
 
 @contextmanager
 def _keystead(cores: Cores, *, tls: bool) -> Iterator[Service]:
-    """Run Keystead with the processes for so many cores."""
+    """Run Keystead with the processes for this number of cores."""
     with TemporaryDirectory(prefix="certificate-") as folder:
         files = [Path(folder) / name for name in ("certificate", "key")]
         for file, content in zip(files, self_signed(["localhost"], time.time_ns() // 1_000_000), strict=True):
@@ -101,7 +100,7 @@ def _load(
     *,
     tls: bool,
 ) -> Result:
-    """Load a server once, with so many connections for each core."""
+    """Load a server once, with ``connections`` per core."""
     processor = ProcessorTime({str(process.pid): process for process in processes})
     threads = max(1, cores.number // 4) if cores.size == 1 else 1
     measured = load(port, requests, options.seconds, connections * cores.number, tls=tls, threads=threads)
@@ -114,7 +113,7 @@ def _load(
 
 
 def _kind(process: psutil.Process) -> str:
-    """Return what a process is for requests; empty if they do not pass it."""
+    """Return a process's kind, or an empty string if it is not on a request's path."""
     configuration = next((Path(part).stem for part in process.cmdline() if part.endswith(".toml")), "")
     return _KINDS.get(configuration.partition("-")[0], "")
 

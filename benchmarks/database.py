@@ -1,4 +1,4 @@
-"""PostgreSQL beside SQLite, in one run: requests that read keys, requests that write them, and a rotation."""
+"""Compares PostgreSQL with SQLite in one run: requests that read keys, requests that write them, and a rotation."""
 
 from collections.abc import Callable, Mapping
 from statistics import median

@@ -1,7 +1,7 @@
-"""Encrypt by modules with their keys in hardware security modules, beside modules that have them in memory.
+"""Compares Encrypt on modules with keys in hardware security modules and on modules with keys in memory.
 
-The devices are tokens of SoftHSM 2, a library on the same processors. So this shows what the way to a device costs, and
-not how fast a real one is.
+The devices are tokens of SoftHSM 2, a library that runs on the same CPUs. The results therefore show the overhead of
+reaching a device, not the speed of a real one.
 """
 
 from pathlib import Path

@@ -24,7 +24,7 @@ TYPE: Final = "application/x-amz-json-1.1"
 
 
 async def on_asgi(_scope: Message, receive: Callable[[], Awaitable[Message]], send: Callable[..., Any]) -> None:
-    """Answer a request with its body."""
+    """Respond with the request's body."""
     body, more = b"", True
     while more:
         message = await receive()
@@ -39,7 +39,7 @@ _HEAD: Final = response_head(200, {"content-type": TYPE})
 
 
 def on_front_end_server(request: HttpRequest, client: Client) -> None:
-    """Answer a request with its body."""
+    """Respond with the request's body."""
     client.answer(HttpResponse(_HEAD, request.body))
 
 

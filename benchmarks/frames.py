@@ -1,4 +1,4 @@
-"""Measures only the channel to a module, from a module pool to a module with real sessions and a trivial answer.
+"""Measures only the channel to a module, from a module pool to a module with real sessions and a fixed response.
 
 Both run in their own processes with uvloop over a Unix socket, with ``concurrency`` items in progress. The results are
 items per second, and processor microseconds per item at each end.
@@ -47,7 +47,7 @@ def _domain() -> SessionDomain:
 
 
 def answer(item: PackedItem) -> Outcome:
-    """Answer as fast as possible."""
+    """Return the fixed response."""
     return Outcome(sha256(item.body), "", None, ANSWER)
 
 

@@ -1,4 +1,4 @@
--- Sends requests that were signed beforehand, one after the other, beginning anew at the end.
+-- Sends pre-signed requests in turn, starting over after the last one.
 -- The file holds, for each request, its length on a line and then its bytes.
 
 function init(args)

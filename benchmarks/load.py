@@ -29,12 +29,12 @@ class Load:
     requests: int
     seconds: float
     p50: float
-    """Milliseconds within which half of the answers came."""
+    """Median latency in milliseconds."""
     p99: float
 
     @property
     def rate(self) -> float:
-        """The answered requests per second."""
+        """Completed requests per second."""
         return self.requests / self.seconds
 
 
@@ -68,7 +68,7 @@ def load(
     if summary.refused or summary.broken:
         raise RuntimeError(f"{summary.refused} requests were refused and {summary.broken} lost")
     if not summary.requests:
-        raise RuntimeError("no request was answered: this machine is too busy, or too few cores were given")
+        raise RuntimeError("no request completed: this machine is too busy, or too few cores were given")
     return Load(
         requests=summary.requests,
         seconds=summary.microseconds / 1e6,

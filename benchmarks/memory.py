@@ -14,7 +14,7 @@ from benchmarks.signed import Signer
 _MIB: Final = 1024 * 1024
 _AT_ONCE: Final = 10_000
 _USED: Final = 10_000
-"""Keys that are used before memory is looked at: more than a front end keeps records of."""
+"""Keys that are used before memory is measured: more than a front end caches."""
 GOALS: Final = {"module 1": "under 80 MiB", "module 2": "under 80 MiB", "front end": "under 150 MiB"}
 
 

@@ -18,9 +18,9 @@ from tests.simulators.modules import FrontEnd, ModuleDomain
 KEYS = 100
 PLAINTEXT = 64
 ROUND = 20
-"""Frames that are timed together; the best round counts, so that other work on the machine does not."""
+"""Frames that are timed together. Only the best round counts, to exclude other work on the machine."""
 OPERATIONS_PER_SECOND = 8_000
-"""Operations that are measured for each second that a load is to last; made beforehand."""
+"""Operations to prepare and measure for each second of ``--seconds``."""
 GOALS = {"Encrypt, 32 in a frame": "at least 35,000/s; aim 50,000"}
 
 
@@ -52,14 +52,14 @@ def frames(front_end: FrontEnd, action: str, size: int, count: int) -> list[byte
 
 
 class Sink:
-    """Discards the answers."""
+    """Discards the responses."""
 
     def send(self, message: object) -> None:
-        """Discard an answer."""
+        """Discard a response."""
 
     def close(self) -> None:
-        """Fail, because a frame was refused."""
-        raise AssertionError("refused")
+        """Fail, because the module rejected a frame."""
+        raise AssertionError("the module rejected a frame")
 
 
 def timed(action: str, size: int, operations: int) -> tuple[float, float]:
@@ -69,7 +69,7 @@ def timed(action: str, size: int, operations: int) -> tuple[float, float]:
     front_end = FrontEnd(domain)
     sealed = frames(front_end, action, size, operations // size)
     handler = front_end.peer.handler
-    vars(handler)["_channel"] = Sink()  # decrypting the answers would be measured, too
+    vars(handler)["_channel"] = Sink()  # decrypting the responses would be measured, too
     gc.freeze()  # as the module's process does when it has started
     best_elapsed, best_processor = float("inf"), float("inf")
     for start in range(0, len(sealed), ROUND):

@@ -1,4 +1,4 @@
-"""moto, another server of the same protocol, for comparison; it stores keys in clear and verifies no signatures."""
+"""moto, another KMS server, for comparison; it stores keys in plaintext and verifies no signatures."""
 
 import subprocess
 import sys

@@ -24,7 +24,7 @@ _TOKEN: Final = "benchmark"  # noqa: S105, of a server that ends with the benchm
 def running(*, tls: bool = False, cores: int = 0) -> Iterator[tuple[int, psutil.Process]]:
     """Run the server with one key for the duration of the block; yield its port and process.
 
-    It is told to use so many ``cores``, or all.
+    ``cores`` limits the number of cores that it uses; 0 means all.
     """
     port = free_port()
     program = Path(sys.executable).with_name("bao")

@@ -1,4 +1,4 @@
-"""The whole path of a request through HTTP, authentication and a module and back, beside bare echoes."""
+"""The full path of a request through HTTP, authentication and a module, compared with bare echo servers."""
 
 import json
 from base64 import b64encode
@@ -22,7 +22,7 @@ LONG: Final = f"Encrypt, {STATEMENTS} statements and {GRANTS} grants"
 ALWAYS: Final = ("kms:*",)
 MANAGING: Final = ("kms:CreateGrant", "kms:PutKeyPolicy")
 LAST: Final = {"department": str(STATEMENTS - 1)}
-"""The encryption context by which the last statement holds."""
+"""The encryption context that matches the last statement's condition."""
 PLAINTEXT: Final = 64
 GOALS: Final = {
     "Encrypt": "at least 0.35 of the echo; aim 0.45",

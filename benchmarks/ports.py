@@ -24,4 +24,4 @@ def wait_for(port: int) -> None:
             time.sleep(0.02)
         else:
             return
-    raise TimeoutError(f"nobody listens on port {port}")
+    raise TimeoutError(f"timed out waiting for a server on port {port}")

@@ -1,4 +1,4 @@
-"""This version beside the last release, on each engine: CreateKey, Encrypt and a rotation."""
+"""Compares this version with the last release on each database engine: CreateKey, Encrypt and a rotation."""
 
 import tarfile
 from collections.abc import Callable, Mapping

@@ -15,7 +15,7 @@ class Options:
     rounds: int
     """How often a load is repeated; the median counts."""
     keys: int
-    """How many keys are stored before memory is looked at."""
+    """The number of keys to store before measuring."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,9 +26,9 @@ class Figure:
     value: float
     unit: str
     ratio: float | None = None
-    """To what the sub-benchmark compares with, measured beside it; for the path, the bare echo of the same round."""
+    """The ratio to the benchmark's baseline in the same run; for ``path``, the bare echo of the same round."""
     goal: str = ""
-    """What is aimed at, in words."""
+    """The target, in words."""
 
 
 def as_table(title: str, figures: Sequence[Figure]) -> str:

@@ -1,4 +1,4 @@
-"""What it costs to take a role, beside Sign in the same run, and to encrypt under a session, beside a user."""
+"""Compares assuming a role with Sign, and Encrypt by a role session with Encrypt by a user."""
 
 import json
 import time
@@ -36,7 +36,7 @@ DIFFERENT: Final = 2_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Measured:
-    """One load, and what its processor time is compared with."""
+    """One load, and the baseline for its CPU time."""
 
     port: int
     requests: Callable[[], list[bytes]]
@@ -46,9 +46,9 @@ class Measured:
 
 
 def measure(options: Options) -> list[Figure]:
-    """Return rates, and processor time with its ratio to what it is measured beside.
+    """Return rates, and CPU time with its ratio to the baseline.
 
-    Loads last a second and take turns, there and back, because the machine's speed changes within minutes.
+    Loads last one second and run in alternating order, because the machine's speed changes within minutes.
     """
     rates, spent = defaultdict(list), defaultdict(list)
     with started("--identity", "--identity-port", "0") as service:
@@ -102,7 +102,7 @@ def _taking(by: Mapping[str, str]) -> list[dict[str, str]]:
 
 
 def _user(service: Service, root: Signer) -> Signer:
-    """Register a user, an issuer, and a role that both lead to; return the user's signer."""
+    """Create a user, an issuer, and a role that trusts both; return the user's signer."""
     by_user = {"Effect": "Allow", "Principal": {"AWS": f"{ACCOUNT}:user/ada"}, "Action": "sts:AssumeRole"}
     by_token = {
         "Effect": "Allow",

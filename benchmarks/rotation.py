@@ -94,7 +94,7 @@ def rotated(service: Service) -> float:
 
 
 class _Rotation:
-    """One rotation until every key is rewrapped; then it is ended, to make room for the next."""
+    """One rotation, which is aborted once every key is rewrapped so that the next can begin."""
 
     def __init__(self, service: Service) -> None:
         self._address = f"unix:{service.data}/run/coordinator.sock"

@@ -1,4 +1,4 @@
-"""What requests and rotations cost with many keys, compared with an installation that has only the keys in use."""
+"""The cost of requests and rotations with many keys, compared with an installation with only the keys in use."""
 
 import asyncio
 import time
@@ -29,9 +29,8 @@ from tests.postgresql import running_server
 from tools.seed_keys import seed
 
 _USED: Final = 10_000
-"""Keys that are used."""
 _MOST_KEYS: Final = 1_000_000_000
-"""Limit of an account; more than this measures."""
+"""The account's key quota; higher than any measured size."""
 _COPIED: Final = 1_000
 """Keys that are copied and never used: a copy of a key that changed later would look like a record rolled back."""
 _REQUESTS: Final = 1_000
@@ -39,14 +38,14 @@ _REQUESTS: Final = 1_000
 _TURN: Final = 200
 """Requests that one installation gets before the other one has its turn, so that both see the same noise."""
 _IDLE: Final = 2.0
-"""Seconds without requests, to see what the service does by itself, such as looking for keys that are due."""
+"""Time without requests, to measure background work such as polling for keys that are due."""
 _PAGES: Final = 50
 """Pages of each kind that are read from the repository in a round."""
 _PAGE: Final = 100
 """Keys on a page of ListKeys."""
 _OWNER: Final = "SELECT account, region, id FROM living_keys, domain_keys"
 _AMONG_COPIES: Final = [f"{0x10000000 + 0xC0000000 * place // _PAGES:08x}" for place in range(_PAGES)]
-"""Places anywhere among the copies. Modules would refuse pages from there, since copies are not in order."""
+"""Key IDs spread over the copies. Modules would reject pages from there, because copies are not in order."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +86,7 @@ def _measured(
 
 @contextmanager
 def _installation(data: Path, url: str, server: psutil.Process | None, keys: int) -> Iterator[Installation]:
-    """Run a service with so many keys."""
+    """Run an installation with this many keys."""
     arguments = ("--most-keys", str(_MOST_KEYS), *(("--database", url) if url else ()))
     repository = url or str(data / "repository.sqlite")
     if keys > _USED:
@@ -102,7 +101,7 @@ def _installation(data: Path, url: str, server: psutil.Process | None, keys: int
 
 
 def places(used: Sequence[str], keys: int) -> Sequence[str]:
-    """Return where pages begin in an installation with so many keys, which has more than a page after each place."""
+    """Return the key IDs at which pages begin, each followed by more than a page of keys."""
     return _AMONG_COPIES if keys > _USED else used[: _USED * 4 // 5 : _USED * 4 // 5 // _PAGES]
 
 
@@ -130,7 +129,7 @@ def compared(engine: str, few: Installation, many: Installation, rounds: int) ->
 
 
 def _works(installation: Installation, number: int) -> dict[str, list[Callable[[], float]]]:
-    """Return the works of a round by their printed names.
+    """Return the workloads of a round by their printed names.
 
     Each has one or more turns, which return the seconds of CPU time that a request or page took.
     """

@@ -20,9 +20,9 @@ ROLES: Final = {
     "coordinator": "coordinator",
     "supervisor": "supervise",
 }
-"""Processes by the names that are printed, and by those of ``keystead up``."""
+"""The names that ``keystead up`` gives its processes, by the label in the results."""
 _MOST_KEYS: Final = 10_000_000
-"""More than an account may have if nothing is said; ``--keys`` may ask for more than that."""
+"""Higher than the default quota, which ``--keys`` may exceed."""
 
 
 @contextmanager
@@ -54,5 +54,5 @@ def new_key(signer: Signer, **members: str) -> str:
 
 
 def processes(service: Service) -> dict[str, psutil.Process]:
-    """Return the roles' processes by their printed names."""
+    """Return the services' processes by their labels."""
     return {name: service.role(role) for name, role in ROLES.items()}

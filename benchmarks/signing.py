@@ -1,6 +1,6 @@
-"""Signatures by the security module beside the library's bare speed with the same key type, on one core.
+"""Compares signing by the security module with the bare library, for the same key type on one core.
 
-As in ``benchmarks.module`` there is no network. The bare loop prepares its key once, a module for each frame.
+As in ``benchmarks.module``, there is no network. The bare loop prepares its key once; a module does so for each frame.
 """
 
 import base64

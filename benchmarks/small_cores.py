@@ -1,4 +1,4 @@
-"""Gives a server a number of processor cores: real ones, or small ones that control groups make (cgroups(7))."""
+"""Limits a server to a number of CPU cores: real ones, or fractional ones made with cgroups(7)."""
 
 import os
 from collections.abc import Iterator, Sequence
@@ -9,14 +9,15 @@ from typing import Final, NamedTuple
 import psutil
 
 SMALL: Final = 0.2
-"""Part of a real core that a small one is. If the machine has too few for that, they are smaller."""
+"""The share of a real core that a fractional core gets; less if the machine has too few cores."""
 _FOR_SERVERS: Final = 0.8
-"""Part of the machine for servers. The rest is for the client."""
+"""The share of the machine for servers. The rest is for the client."""
 _PERIOD: Final = 10_000
-"""Microseconds in which a small core can work for its part. In the kernel's own period, ten times as long, it would
-stand still for much longer than a request takes."""
+"""The CPU quota period.
+
+The kernel's default is ten times as long, and would stall a core for much longer than a request takes.
+"""
 _MEMBERS: Final = "cgroup.procs"
-"""File with the processes of a group."""
 _VERSION_1: Final = Path("/sys/fs/cgroup/cpu")
 _VERSION_2: Final = Path("/sys/fs/cgroup")
 
@@ -26,11 +27,11 @@ class Cores(NamedTuple):
 
     number: int
     size: float
-    """Of each, in real cores."""
+    """The size of each core, as a share of a real one."""
 
 
 def cores_of_this_machine(number: int) -> Cores:
-    """Return so many real cores if enough others are left for the client, and small ones otherwise."""
+    """Return this many real cores if enough remain for the client, and fractional ones otherwise."""
     machine = len(os.sched_getaffinity(0))
     is_enough = number <= _FOR_SERVERS * machine
     return Cores(number, 1.0 if is_enough else min(SMALL, _FOR_SERVERS * machine / number))
@@ -79,7 +80,7 @@ def _root() -> Path:
 
 
 def _make(group: Path, cores: float, made: list[Path]) -> None:
-    """Make a control group whose processes together use at most so many cores, and add it to those that were made."""
+    """Create a cgroup whose processes together use at most ``cores``, and append it to ``made``."""
     quota = str(round(cores * _PERIOD))
     try:
         if (group.parent / "cgroup.subtree_control").exists():

@@ -51,9 +51,9 @@ from tests.simulators.modules import ACCOUNT, REGION, ModuleDomain
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 
 SIZES: Final = (1, 8, 16, 32)
-"""Requests that are under way together."""
+"""Numbers of requests in flight at once."""
 ROUNDS: Final = 50
-"""For each second that a load is to last."""
+"""Rounds for each second of ``--seconds``."""
 
 
 @dataclass(slots=True)
@@ -76,7 +76,7 @@ class Process:
 
 
 class End(Channel):
-    """The front end's end of a channel. Answers arrive in the next iteration of the loop."""
+    """The front end's end of a channel. Responses arrive in the next iteration of the loop."""
 
     def __init__(self, near: ChannelHandler, process: Process) -> None:
         self._process = process
@@ -104,8 +104,8 @@ class AnswerChannel(Channel):
         asyncio.get_running_loop().call_soon(self.to.received, bytes(message))
 
     def close(self) -> None:
-        """Fail, because a message was refused."""
-        raise AssertionError("refused")
+        """Fail, because a message was rejected."""
+        raise AssertionError("a message was rejected")
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,7 +186,7 @@ class Installation:
 def _fail_with(task: asyncio.Task[None]) -> None:
     """End the benchmark, which would wait forever without this task."""
     if not task.cancelled():
-        raise SystemExit(f"a part of the service ended: {task.exception()!r}")
+        raise SystemExit(f"a background task of the service ended: {task.exception()!r}")
 
 
 class HttpClient(asyncio.Transport):
@@ -199,18 +199,18 @@ class HttpClient(asyncio.Transport):
         connection.connection_made(self)
 
     def send(self, request: bytes) -> asyncio.Future[bytes]:
-        """Return the body of the answer to a request that succeeds."""
+        """Return a future for the body of a successful response."""
         self._answer = asyncio.get_running_loop().create_future()
         self._connection.data_received(request)
         return self._answer
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        """Take the answer."""
+        """Receive the response."""
         head, _, body = bytes(data).partition(b"\r\n\r\n")
         if head.startswith(b"HTTP/1.1 200 "):
             self._answer.set_result(body)
         else:
-            self._answer.set_exception(RuntimeError(f"refused: {head!r} {body!r}"))
+            self._answer.set_exception(RuntimeError(f"request failed: {head!r} {body!r}"))
 
     def is_closing(self) -> bool:
         """Return False."""

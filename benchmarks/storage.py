@@ -1,4 +1,4 @@
-"""The storage service beside its bare object store, in one run: large objects, small ones, and memory."""
+"""Compares the storage service with its bare object store in one run: large objects, small ones, and memory."""
 
 import os
 import subprocess
@@ -16,12 +16,11 @@ from tests.acceptance.test_storage_service import object_store
 
 MEBIBYTE: Final = 1024 * 1024
 LARGE: Final = 64
-"""Mebibytes of a large object."""
 SMALL: Final = 4096
 AT_ONCE: Final = 8
 BUCKET: Final = "benchmark"
 Client: TypeAlias = Any
-"""Of boto3, which has no types."""
+"""A boto3 client, which has no type annotations."""
 
 
 def measure(options: Options) -> list[Figure]:
