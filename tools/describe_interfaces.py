@@ -43,7 +43,7 @@ def interfaces() -> dict[str, dict[str, object]]:
 def _commands(command: object, *path: str) -> Iterator[tuple[str, dict[str, str]]]:
     """Yield each command with its arguments and options, and their types."""
     if not hasattr(command, "params"):
-        raise TypeError("this is no command")
+        raise TypeError("expected a command")
     yield " ".join(("keystead", *path)), {name: takes for one in command.params for name, takes in _parameter(one)}
     if isinstance(command, TyperGroup):
         for name, inner in command.commands.items():

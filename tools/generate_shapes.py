@@ -57,7 +57,7 @@ QUERY = {
 """The operations of services with the query protocol whose requests are generated, by service."""
 SIMPLE = {"string": "str", "integer": "int", "boolean": "bool", "timestamp": "Timestamp", "blob": "bytes"}
 UNICODE = {r"\p{L}": r"\w", r"\p{N}": "", r"\p{Z}": r" \u00A0\u1680\u2000-\u200A\u2028\u2029\u202F\u205F\u3000"}
-"""Java's names of letters, numbers and separators, within brackets that have the underscore too."""
+"""Python equivalents of Java's classes for letters, numbers and separators, in a set that also has the underscore."""
 JAVA_DOT = r"[^\n\r\u0085\u2028\u2029]"
 CLIENT_ERROR, SERVER_ERROR = 400, 500
 
@@ -109,7 +109,7 @@ def alias(name: str, shape: Model) -> Iterator[str]:
 
 
 def structure(name: str, model: Model, *, answer: bool) -> Iterator[str]:
-    """Yield the lines that define a structure; blobs in an answer may be any buffer."""
+    """Yield the lines that define a structure; blobs in a response may be any buffer."""
     shape = model["shapes"][name]
     yield f"class {name}(Shape, frozen=True, kw_only=True):"
     yield f'    """{name} of the service model."""'
@@ -205,7 +205,7 @@ def main(arguments: list[str]) -> int:
     outdated = {path: text for path, text in sources().items() if not path.exists() or path.read_text() != text}
     if arguments == ["--check"]:
         for path in outdated:
-            print(f"{path} is not what the service model says; run: python tools/generate_shapes.py")
+            print(f"{path} is out of date with the service model; run: python tools/generate_shapes.py")
         return int(bool(outdated))
     for path, text in outdated.items():
         path.write_text(text)

@@ -35,7 +35,7 @@ def main() -> int:
         if not check:
             path.write_text(text)
         elif not path.exists() or path.read_text() != text:
-            print(f"{path} is not what its generator makes")
+            print(f"{path} differs from its generator's output")
             status = 1
     return status
 

@@ -19,7 +19,7 @@ PLAINTEXT: Final = b"attack at dawn"
 
 
 def made() -> dict[str, object]:
-    """Return a document with its root, the environment's key, and an encrypted answer to it."""
+    """Return a document with its root, the environment's key, and a response encrypted to that key."""
     platform = Platform()
     private = platform.environment.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
     return {

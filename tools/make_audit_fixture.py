@@ -13,7 +13,7 @@ FIXTURE: Final = Path(__file__).parent / "audit_fixture.json"
 
 
 def made() -> list[str]:
-    """Return the parts of a module that was started twice; the last use in the second part is not signed yet."""
+    """Return the audit files of a module that was started twice; the second file's last record is unsigned."""
     domain = ModuleDomain(1).with_key()
     (host,) = domain.hosts
     front_end = FrontEnd(domain)

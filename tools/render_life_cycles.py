@@ -20,8 +20,8 @@ from keystead.core.keys import shredding
 _BEGINNING: Final = """\
 # Life cycles
 
-States and transitions of the main objects. All other transitions are refused. The diagrams are generated from the
-tables that the code uses. For the order of steps and the reasons, see [the cycle of a
+This page shows the states and transitions of the main objects. Any other transition is rejected. The diagrams are
+generated from the tables that the code uses. For the order of the steps and the reasons behind it, see [the cycle of a
 domain](../explanation/domain-cycle.md).
 """
 _INSTALLATION: Final = """\
@@ -43,8 +43,8 @@ The status is not stored. It is computed from the key's metadata record and the 
 _HOLDERS: Final = """\
 ## Sealing key of a member
 
-The state of the domain has a permanent entry for every sealing key that received domain keys. If a member leaves right
-after it renewed its sealing key, nothing proves that it destroyed the former one, which becomes `OUTSTANDING` again.
+The domain state has a permanent entry for every sealing key that received domain keys. If a member leaves right after
+renewing its sealing key, nothing proves that it destroyed the previous key, so that key becomes `OUTSTANDING` again.
 """
 
 _KEY_STORES: Final = """\

@@ -49,7 +49,7 @@ def _configuration(dialect: str) -> Config:
 FOLDERS: Final = {engine: rendered(engine) for engine in ENGINES} | {
     f"{engine}_downgrades": rendered_downgrades(engine) for engine in ENGINES
 }
-"""The scripts by folder and revision."""
+"""The SQL scripts by directory and revision."""
 
 
 if __name__ == "__main__":

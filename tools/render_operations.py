@@ -88,80 +88,81 @@ _KINDS: Final[tuple[dict[str, str], ...]] = (
 """Members of requests that count against different quotas."""
 
 RESOURCES: Final = (
-    ("Keys of an account", f"{MOST_KEYS:,}"),
-    ("Aliases of a key", f"{MAX_ALIASES:,}"),
-    ("Tags of a key", f"{MAX_TAGS:,}"),
-    ("On-demand rotations of a key, in total", f"{MAX_ON_DEMAND:,}"),
+    ("Keys per account", f"{MOST_KEYS:,}"),
+    ("Aliases per key", f"{MAX_ALIASES:,}"),
+    ("Tags per key", f"{MAX_TAGS:,}"),
+    ("On-demand rotations per key, in total", f"{MAX_ON_DEMAND:,}"),
     ("Key policy", f"{MAX_SIZE:,} bytes, about 4,000 values and wildcards"),
-    ("Grants of a key", f"{MAX_GRANTS_SIZE:,} bytes, about 2,000"),
+    ("Grants per key", f"{MAX_GRANTS_SIZE:,} bytes, about 2,000 grants"),
 )
 OPERATIONS_INTRODUCTION: Final = """# Operations
 
 Generated from the table in `keystead.core.operations.table` by `tools/render_operations.py`.
 
-All operations of AWS KMS are here. They lack what the cryptography library does not support: the key specs
-SM2 and ML_KEM_512, and Ed25519 with a prehash.
+Keystead supports every AWS KMS operation. It lacks only the algorithms that the cryptography library does not support:
+the key specs SM2 and ML_KEM_512, and Ed25519 with a prehash.
 
-The key policy or identity policies give permissions on a key. For permissions on an alias, or on no resource, only
-identity policies count. CreateKey needs `kms:TagResource` only if the request has tags. ReplicateKey also needs the
-permissions of CreateKey, in the region of the replica, whose policies can test the same condition keys. An operation
-that does not work across accounts is refused on a key of another account, even if the key policy allows it.
-[Batches](../how-to/own-operations.md#encrypt-many-values-at-once) need the permission of the operation that they
-repeat, and [re-keying](../../spec/rekeying.md#permissions) several.
+The key policy or identity policies grant permissions on a key. Only identity policies can grant permissions on an
+alias, or permissions that have no resource. CreateKey needs `kms:TagResource` only if the request has tags.
+ReplicateKey also needs the permissions of CreateKey in the replica's region, where policies can test the same condition
+keys. An operation that does not work across accounts is denied on another account's key, even if the key policy allows
+it. A [batch](../how-to/own-operations.md#encrypt-many-values-at-once) needs the permission of the operation that it
+repeats, and [re-keying](../../spec/rekeying.md#permissions) needs several permissions.
+
 [Key states](key-states.md) lists the operations that each state allows. A request whose body exceeds the limit is
-refused before it is read. A request that no module answers within {deadline:g} seconds fails.
+rejected before the body is read. A request fails if no security module responds within {deadline:g} seconds.
 
 """
 QUOTAS_INTRODUCTION: Final = """# Request quotas
 
 Generated from the table in `keystead.core.operations.table` by `tools/render_operations.py`.
 
-The quotas limit the requests of each account per second, in each region. Further requests fail with
-`ThrottlingException`, which AWS SDKs retry. The rates are those of AWS. Unused requests of the last second
-can be added to those of the next. Every authentic, well-formed request counts, whether it succeeds or not.
+Request quotas limit each account's requests per second in each region. Requests over a quota fail with
+`ThrottlingException`, which AWS SDKs retry. The default rates match those of AWS. Capacity that was unused in one
+second carries over to the next, which allows short bursts. Every authenticated, well-formed request counts, whether or
+not it succeeds.
 
-All front ends of a host count together, and each host or pod for itself. With several, set `front_ends` in the
-configuration of their front ends to the number of hosts or pods: each then allows that part of every rate. So the
-quotas hold for all together, if your load balancer spreads requests evenly. An account that sends all its requests to
-one host gets only that one's part.
+The front ends of one host share their counters, but each host or pod counts separately. If you run several, set
+`front_ends` in the front ends' configuration to the number of hosts or pods. Each then allows an equal share of every
+rate, so the quotas hold for the whole installation as long as your load balancer spreads requests evenly. An account
+that sends all its requests to one host gets only that host's share.
 
 Operations that involve two regions count in both: UpdatePrimaryRegion under its own name, and ReplicateKey as one
-CreateKey in the region of the replica. AWS counts two CreateKey requests there. A ReKey or ReKeyBatch that makes a key
-counts as one CreateKey too.
+CreateKey in the region of the replica. AWS counts two CreateKey requests there. A ReKey or ReKeyBatch that creates a
+key also counts as one CreateKey.
 
 To change quotas, use `keystead up --request-quota CreateKey=20`, once for each quota, or
 `request_quotas = { CreateKey = 20.0, all = inf }` in the [configuration](configuration.md) of a front end. `all` sets
-every quota that is not named, and `inf` means no limit. The key store service counts `CustomKeyStore` for each key
-store, and has that quota in its own configuration.
+every quota that is not named, and `inf` means no limit. The key store service enforces `CustomKeyStore` per key store,
+and reads that quota from its own configuration.
 
-Independently of these quotas, one key can be changed 256 times in 30 seconds. After that, RevokeGrant still works up to
-a total of 384 changes, and operations that restrict the use of the key up to 512: DisableKey, PutKeyPolicy,
-ScheduleKeyDeletion, DeleteImportedKeyMaterial, EndKeyMaterial, ShredKey, SuspendKey
-and HandOverKey.
+In addition to these quotas, a key can be changed at most 256 times in 30 seconds. Beyond that, RevokeGrant still works
+up to a total of 384 changes. Operations that restrict the use of the key work up to a total of 512: DisableKey,
+PutKeyPolicy, ScheduleKeyDeletion, DeleteImportedKeyMaterial, EndKeyMaterial, ShredKey, SuspendKey and HandOverKey.
 
-If no module has an RSA key ready, the request waits for up to 20 seconds. Up to 16 requests of an account can wait at
-the same time. Further requests, and those that waited too long, fail with `ThrottlingException`.
+A request that needs a new RSA key waits for up to 20 seconds if no security module has one ready. Up to 16 requests per
+account can wait at the same time. Additional requests, and those that time out, fail with `ThrottlingException`.
 
 """
 IDENTITY_QUOTAS_INTRODUCTION: Final = f"""
 ## AWS STS and AWS IAM
 
-Each process of an authentication service counts these quotas for itself, over all regions. Further requests fail with
-`Throttling`, which AWS SDKs retry. Change them with `--request-quota`, or with `request_quotas` in the configuration of
-the authentication service.
+Each authentication service process enforces these quotas separately, across all regions. Requests over a quota fail
+with `Throttling`, which AWS SDKs retry. Change the quotas with `--request-quota`, or with `request_quotas` in the
+configuration of the authentication service.
 
-- The root user of an account counts apart from its users and roles, so that it can revoke one that uses up a quota.
-  `keystead principal` has no quotas.
-- A response counts as one more request for each {identity_quotas.RESPONSE_BYTES_PER_REQUEST:,} bytes. A page of users,
-  roles or policies ends once it has {MAX_PAGE_BYTES // 1024} KiB, whatever `MaxItems` says.
-- AssumeRoleWithWebIdentity counts for the role's account, and only if the role admits the token.
+- An account's root user is counted separately from its users and roles, so it can still revoke one that exhausts a
+  quota. `keystead principal` has no quotas.
+- Every {identity_quotas.RESPONSE_BYTES_PER_REQUEST:,} bytes of a response count as one additional request. A page of
+  users, roles or policies ends once it reaches {MAX_PAGE_BYTES // 1024} KiB, regardless of `MaxItems`.
+- AssumeRoleWithWebIdentity counts against the role's account, and only if the role's trust policy accepts the token.
 
 """
 IDENTITY_QUOTAS: Final = {
-    identity_quotas.STS_REQUESTS: "requests to AWS STS, for each account",
-    identity_quotas.IAM_READS: "requests to AWS IAM that only read, for each account",
-    identity_quotas.IAM_CHANGES: "other requests to AWS IAM, for each account",
-    identity_quotas.RECORDED_REFUSALS: "denied requests and failed changes, for each user or role. Further ones fail "
+    identity_quotas.STS_REQUESTS: "STS requests, per account",
+    identity_quotas.IAM_READS: "read-only IAM requests, per account",
+    identity_quotas.IAM_CHANGES: "other IAM requests, per account",
+    identity_quotas.RECORDED_REFUSALS: "denied requests and failed changes, per user or role. Additional ones fail "
     "with `Throttling` instead, and are not in the audit trail",
 }
 RESOURCES_INTRODUCTION: Final = """# Resource quotas
@@ -169,22 +170,22 @@ RESOURCES_INTRODUCTION: Final = """# Resource quotas
 Generated from the constants of `keystead.core` by `tools/render_operations.py`.
 
 These quotas apply to each account in each region, or to each key. A request that exceeds one fails with
-`LimitExceededException`, or with `TagException` for tags. The numbers are those of AWS, except for grants: AWS allows
-50,000 of them.
+`LimitExceededException`, or with `TagException` for tags. The quotas match those of AWS, except that AWS allows
+50,000 grants per key.
 
-Keys in every state count, until they are shredded or their deletion date has come. To change the number of keys, use
-`keystead up --most-keys 200000`, or `most_keys = 200000` in the [configuration](configuration.md) of a front end. An
-account that already has more keys keeps them, but cannot create any. The other quotas are built into the security
-modules.
+A key counts against the quota in every state, until it is shredded or reaches its deletion date. To change the key
+quota, use `keystead up --most-keys 200000`, or `most_keys = 200000` in the [configuration](configuration.md) of a front
+end. An account that is already over the quota keeps its keys, but cannot create more. The other quotas are built into
+the security modules.
 
 """
 STATES_INTRODUCTION: Final = """# Key states
 
 Generated from the table in `keystead.core.operations.table` by `tools/render_operations.py`.
 
-A dot means that the state allows the operation. Otherwise the request fails, and the cell has the reason in the error
-message: `DisabledException` for "disabled", `KMSInvalidStateException` for everything else. For UpdateAlias, the state
-of the alias's new key counts. For ReEncrypt, the states of both keys count.
+A dot means that the state allows the operation. Otherwise the request fails, and the cell shows the reason that the
+error message gives. The error is `DisabledException` for "disabled", and `KMSInvalidStateException` for everything
+else. UpdateAlias checks the state of the alias's new target key. ReEncrypt checks the states of both keys.
 
 """
 
@@ -200,7 +201,7 @@ def pages() -> dict[str, str]:
 
 
 def _operations() -> str:
-    columns = ("Operation", "Permissions", "Key named by", "Across accounts", "Effect", "Body limit")
+    columns = ("Operation", "Permissions", "Key identified by", "Across accounts", "Effect", "Body limit")
     rows = (
         (
             row.name,
@@ -232,7 +233,7 @@ def _quotas() -> str:
     counting[KEY_STORE] = ["each use of a key in one custom key store, and GenerateRandom from it"]
     built = ((name, rate) for name, rate in QUOTAS.items() if counting[name])
     return _table(
-        ("Quota", "Requests a second", "Operations"),
+        ("Quota", "Requests per second", "Operations"),
         ((f"`{name}`", f"{rate:,g}", ", ".join(counting[name])) for name, rate in built),
     )
 
@@ -242,7 +243,7 @@ def _render_identity_quotas() -> str:
         (f"`{name}`", f"{rate:,g}", f"{rate * identity_quotas.BURST_SECONDS[name]:,g}", IDENTITY_QUOTAS[name])
         for name, rate in identity_quotas.DEFAULT_RATES.items()
     )
-    return _table(("Quota", "Requests a second", "At once", "Counts"), rows)
+    return _table(("Quota", "Requests per second", "Burst", "Counts"), rows)
 
 
 def _permissions(row: Operation) -> Iterator[str]:

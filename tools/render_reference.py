@@ -35,12 +35,12 @@ _WIDTH: Final = "100"
 _COMMAND_LINE: Final = """\
 # Command line
 
-Commands print their results to standard output, as JSON with `--json`. Errors go to standard error with the next step,
-and set the exit status. Commands that run until they are stopped have no `--json`. Tables are not truncated when the
-output is not a terminal. Every command has `--help`, or `-h`.
+Commands print their results to standard output, or JSON with `--json`. Errors go to standard error, include the next
+step to take, and set the exit status. Commands that run until they are stopped have no `--json`. Tables are not
+truncated when the output is not a terminal. Every command accepts `--help` or `-h`.
 
-Names, errors and other text can come from others. Characters in it that could control the terminal, or are invisible,
-are printed as in JSON: ESC as `\\u001b`.
+Output can contain names, errors and other text from untrusted sources. Characters that are invisible or could control
+the terminal are escaped as in JSON: for example, ESC is printed as `\\u001b`.
 
 Text files, such as policies, keys and configuration, may be in UTF-8 or UTF-16, with or without a byte-order mark.
 
@@ -48,9 +48,9 @@ Text files, such as policies, keys and configuration, may be in UTF-8 or UTF-16,
 _CONFIGURATION: Final = """\
 # Configuration
 
-`keystead serve ROLE --config FILE` reads one TOML file. Unknown fields and wrong types are refused. Paths are relative
-to the working directory of the process. `keystead up` writes these files itself, into `run/` of its data directory;
-without it, the [systemd units](../../deploy/systemd/README.md) show how they are used.
+Each service reads one TOML file, given by `keystead serve SERVICE --config FILE`. Unknown fields and wrong types are
+rejected. Paths are relative to the working directory of the process. `keystead up` writes these files itself, into
+`run/` in its data directory. To run the services without it, see the [systemd units](../../deploy/systemd/README.md).
 """
 _OBJECT_STORAGE: Final = """\
 # Object storage
@@ -126,61 +126,62 @@ Everything else fails with `NotImplemented`, and is never silently ignored:
 _FILES: Final = """
 ## Files that are read again
 
-Changes of these files apply without a restart, within the given time. If a file cannot be used, the role's log says so
-(`..._not_followed`), and the former content stays in force.
+Changes to these files take effect without a restart, within the given time. If a file is invalid or unreadable, the
+service logs a `..._not_followed` event and continues with the previous content.
 
 | File | Read by | Within | What changes |
 | --- | --- | --- | --- |
-| The role's configuration | coordinator, authentication service, front end, link | 1 s | fields marked "read again" |
-| `tls_cert`, `tls_key` | front end | 1 s | the certificate of new connections; the log has `certificate_renewed` |
+| The service's configuration | coordinator, authentication service, front end, link | 1 s | fields marked "reloaded at runtime" |
+| `tls_cert`, `tls_key` | front end | 1 s | the certificate of new connections; logged as `certificate_renewed` |
 | `domain_directory` | authentication service, front end, key store service, link | 1 s | the state of the domain |
 | `partners` and its domain directories | modules | 0.25 s | the domains of other regions |
 | `pin` | modules | at once | the domain that a blank module may join |
 | `directory` of the authentication service | authentication service | 0.5 s | principals and their credentials |
 | `modules.toml` in the data directory | `keystead up` | 0.5 s | the modules that run on this host |
 
-These are read only when the process starts. Restart the role after a change:
+The following files are read only at startup. Restart the service after you change one:
 
 | File | Why |
 | --- | --- |
 | `operator_key`, `signing_key` | It is the identity of the process in its sessions and connections. |
-| `attestation_roots`, `key_stores` of a module | The services that a module trusts change only by a restart. |
+| `attestation_roots`, `key_stores` of a module | Only a restart can change which services a module trusts. |
 | `backing`, and the files that it names | They apply to open sessions with HSMs and proxies. |
-| Every other field of a configuration | It defines sockets, databases and limits, which are set up at the start. |
+| Every other field of a configuration | They define sockets, databases and limits, which are set up at startup. |
 
-To change options of `keystead up`, restart it. It writes these files again, but keeps what you have set in fields for
-which it has no option, such as `notify`, `rotation_age` and a region's `standby_seconds`. If a role is killed, it
+To change the options of `keystead up`, restart it. It rewrites these files, but preserves your settings in fields for
+which it has no option, such as `notify`, `rotation_age` and a region's `standby_seconds`. A service that is killed
 restarts with the current files.
 
-A role opens its log in `logs/` when it starts, and appends to it. To rotate a log, copy and truncate it.
-"""
+Each service opens its log in `logs/` at startup and appends to it. To rotate a log, copy it and then truncate it.
+"""  # noqa: E501 - rows of tables
 _CLIENTS: Final = """\
 # Errors
 
 ## Errors for clients
 
-Names and meanings are those of the AWS KMS API; `__type` in the body has the name. Internal errors have no details: the
-front end's log has the request id and the kind of error.
+Error names and their meanings match the AWS KMS API. The `__type` field of the response body contains the name.
+Responses to internal errors contain no details; the front end logs the request ID and the type of the error.
 
 """
 _HTTP: Final = """
-Invalid HTTP requests are refused before their operation is read, and the connection is closed
+Invalid HTTP requests are rejected before their operation is read, and the connection is closed
 ([HTTP at the front end](../../spec/http.md)):
 
 """
 _PEERS: Final = """
 ## Refusals between services
 
-A refusal changes nothing. The numbers are part of the protocol, and never reused.
+A refusal is an error that one service returns to another. A refused request has no effect. The numbers are part of the
+protocol and are never reused.
 
 """
 _METRICS: Final = """\
 # Metrics
 
-[Health and metrics](../how-to/health-and-metrics.md) says how Prometheus gets these metrics, and which ones to watch.
-They contain names that the program or its operators chose, and numbers. There are no ids of accounts or keys.
+[Health and metrics](../how-to/health-and-metrics.md) explains how to scrape these metrics with Prometheus, and which
+ones to watch. Metrics contain only numbers and names chosen by Keystead or its operators, never account IDs or key IDs.
 
-A metric has no sample before the first event of its kind. Counters start at zero with the process.
+A metric has no sample until its first event. Counters restart at zero when the process restarts.
 """
 _SIGN: Final = "\nGenerated from the program by `tools/render_reference.py`.\n"
 
@@ -196,7 +197,7 @@ def command_line_page() -> str:
 
 
 def configuration_page() -> str:
-    """Return every field of every role's configuration."""
+    """Return every field of every service's configuration."""
     tree = ast.parse(inspect.getsource(role_configuration))
     classes = {node.name: node for node in tree.body if isinstance(node, ast.ClassDef)}
     sections = (_configuration(node, classes) for name, node in classes.items() if not name.startswith("_"))
@@ -230,7 +231,7 @@ def metrics_page() -> str:
         )
         title = f"{process[0].upper()}{process[1:]}"
         sections.append(f"\n## {title}\n\n" + _table(("Metric", "Type", "Labels", "Meaning"), rows))
-    return f"{_METRICS}\nHistograms have buckets up to {bounds} seconds.\n{_SIGN}" + "".join(sections)
+    return f"{_METRICS}\nHistogram buckets end at {bounds} seconds.\n{_SIGN}" + "".join(sections)
 
 
 def object_storage_page() -> str:
@@ -287,7 +288,7 @@ def _format_type(annotation: ast.expr) -> str:
 
 
 def _configuration(struct: ast.ClassDef, classes: Mapping[str, ast.ClassDef]) -> str:
-    """Return the section of a class. Fields of a private base stand at its end, because that has no section."""
+    """Return the section for a class. Fields of a private base class come last, because it has no section."""
     title = (ast.get_docstring(struct) or "").rstrip(".")
     private = [ast.unparse(base) for base in struct.bases if ast.unparse(base).startswith("_")]
     body = [*struct.body, *chain.from_iterable(classes[name].body for name in private)]

@@ -1,9 +1,9 @@
 """Fill a repository with copies of its keys, to measure how an installation with many keys behaves.
 
-``python tools/seed_keys.py REPOSITORY KEYS`` adds copies under made-up ids until there are so many keys. The repository
+``python tools/seed_keys.py REPOSITORY KEYS`` adds copies under made-up ids until there are KEYS keys. The repository
 is the path of a SQLite file, or the URL of a PostgreSQL database with a superuser. Stop the service first.
 
-Nobody can use the copies, because their records name the keys that they were copied from. So never do this to an
+The copies are unusable, because their records name the keys that they were copied from. Never run this on an
 installation whose keys matter.
 """
 
@@ -25,7 +25,7 @@ _COPIED: Final = {
 _PLACE: Final = f"{0x08000000} + series.number * {0xF0000000} / {{copies}}"
 """The first 32 bits of a copy's id: copies come after the real keys, whose ids begin with the time.
 
-So pages of real keys can be listed. Modules refuse a page with copies, because their records are not in order.
+So pages of real keys can be listed. Modules reject a page with copies, because their records are not in order.
 """
 _REST: Final = "-0000-8000-8000-000000000000"
 _IDS: Final = {
@@ -79,7 +79,7 @@ _KEYS: Final = "SELECT count(*) FROM keys"
 
 
 def seed(repository: str, keys: int) -> None:
-    """Add copies of the keys in a repository until there are so many."""
+    """Add copies of a repository's keys until it has ``keys`` keys."""
     if is_url(repository):
         asyncio.run(_seed_postgresql(repository, keys))
         return

@@ -26,7 +26,7 @@ from tools.sealed_vectors import Vector, edits, flipped
 _FIRST, _SECOND = map(bytes.fromhex, json.loads((Path(__file__).parent.parent / "audit_fixture.json").read_text()))
 _ROOM: Final = bytes(16)
 _TAGS: Final = Mac(bytes(32))
-"""Nobody but the module can tell whose tags they are."""
+"""An arbitrary key, because only the module can verify the tags."""
 _YEAR_10000: Final = 253_402_300_800_000
 
 
@@ -127,7 +127,7 @@ def _last_digest(part: bytes) -> bytes:
 
 
 def _part(blocks: Iterable[Block]) -> bytes:
-    """Return a part with these blocks, linked in this order."""
+    """Return an audit file with these blocks, linked in this order."""
     part, digest = b"", FIRST_DIGEST
     for block in blocks:
         written, digest = write_block(block, digest, _TAGS)

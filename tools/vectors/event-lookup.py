@@ -76,7 +76,7 @@ def generate() -> list[Vector]:
 
 
 def _answer(action: str = "Encrypt") -> TrailEvents:
-    """Return what an event reader tells of a module that has answered three frames of requests."""
+    """Return an event reader's response for a module that has processed three frames of requests."""
     caller = StandingClaims(
         f"arn:aws:iam::{_ACCOUNT}:root", _ACCOUNT, Region("eu-central-1"), action, OperatorId(bytes(16)), {}
     )

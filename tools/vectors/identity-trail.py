@@ -17,7 +17,7 @@ from tools.sealed_vectors import Vector, edits, flipped
 _SERVICE = person("authentication", Permission.VOUCH)
 _SIGNER: Final = ServiceSigner(_SERVICE.key)
 _TAGS: Final = Mac(bytes(32))
-"""Nobody but the service can tell whose tags they are."""
+"""An arbitrary key, because only the service can verify the tags."""
 _ACCOUNT: Final = "111122223333"
 _ROLE: Final = f"arn:aws:iam::{_ACCOUNT}:role/payments"
 _ROOT: Final = f"arn:aws:iam::{_ACCOUNT}:root"
@@ -58,7 +58,7 @@ def _header() -> ServiceHeader:
 
 
 def _part(*blocks: Block) -> tuple[bytes, bytes]:
-    """Return a part with these blocks, signed at its end if it has acts, and the digest of its last block."""
+    """Return an audit file with these blocks, signed at its end if it has events, and its last block's digest."""
     part, digest = b"", FIRST_DIGEST
     for block in blocks:
         written, digest = write_block(block, digest, _TAGS)

@@ -46,7 +46,7 @@ _SIZES = {
     "RSA_3072": 1793,
     "RSA_4096": 2374,
 }
-"""Bytes of the material of each spec; what they are does not matter here."""
+"""The size of each spec's material in bytes; its content does not matter here."""
 
 
 def generate() -> list[Vector]:

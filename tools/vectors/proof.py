@@ -18,7 +18,7 @@ _NOW = 1_790_000_000_000
 _BODY = b'{"KeyId":"alias/payroll","Plaintext":"aGVsbG8="}'
 _AUDIENCE = OperatorId(bytes(range(16, 32)))
 _HEAD = 65
-"""Bytes before the standing claims."""
+"""The size of everything before the shared claims."""
 _STANDING = StandingClaims(
     principal="arn:aws:iam::111122223333:root",
     account="111122223333",

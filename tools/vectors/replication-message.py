@@ -45,11 +45,11 @@ def generate() -> dict[str, Any]:
     }
 
 
-def _encoded(**changed: Any) -> bytes:  # noqa: ANN401, fields of Letter by name
+def _encoded(**changed: Any) -> bytes:  # noqa: ANN401, fields of the message by name
     return CODEC.encode(replace(_DECODED, **changed))
 
 
-def _with(**changed: Any) -> bytes:  # noqa: ANN401, fields of Contents by name
+def _with(**changed: Any) -> bytes:  # noqa: ANN401, fields of the contents by name
     return _encoded(contents=CONTENTS_CODEC.encode(replace(_CONTENTS, **changed)))
 
 

@@ -1,4 +1,4 @@
-"""Generates the vectors of ``spec/coordination.md``, section 3: orders about a rotation, and its status."""
+"""Generates the vectors of ``spec/coordination.md``, section 3: rotation commands and the rotation status."""
 
 import msgspec
 
