@@ -13,9 +13,7 @@ from typing import Final, Protocol, TypeAlias, TypeVar
 import msgspec
 
 from keystead.bootstrap.runtime.polling import poll_and_report
-from keystead.bootstrap.runtime.socket_discovery import sockets_like as sockets_like  # noqa: PLC0414
-from keystead.bootstrap.runtime.trust_anchors import pinned_domain as pinned_domain  # noqa: PLC0414
-from keystead.bootstrap.runtime.trust_anchors import trusted_key as trusted_key  # noqa: PLC0414
+from keystead.bootstrap.runtime.trust_anchors import pinned_domain
 from keystead.core.domain.state import operator_id
 from keystead.core.text import to_utf8
 from keystead.errors import FormatError, OperatorError, Refusal, SealError
