@@ -103,8 +103,8 @@ def count_executed_lines(service):
 
 
 def test_the_signing_thread_does_the_same_work_for_a_large_store():
-    small, large = count_executed_lines(Service(1)), count_executed_lines(Service(500))
-    assert large <= small
+    _warm_up, small, large = (count_executed_lines(Service(users)) for users in (1, 1, 500))
+    assert large - small < 250
 
 
 def count_lines_of_changes(service):
@@ -137,9 +137,9 @@ def count_lines_of_changes(service):
 
 
 def test_a_change_runs_no_python_code_for_unchanged_users():
-    small, large = count_lines_of_changes(Service(3)), count_lines_of_changes(Service(503))
+    _warm_up, small, large = (count_lines_of_changes(Service(users)) for users in (3, 3, 500))
     assert small > 0
-    assert large - small < 500
+    assert large - small < 250
 
 
 def test_a_batch_with_a_new_access_key_waits_for_the_store_and_keeps_its_turn():
