@@ -1,5 +1,6 @@
 """Three hosts that run their database themselves. ``-s`` shows how long the set-up takes, and what clients notice."""
 
+import json
 import threading
 import time
 from collections.abc import Iterator
@@ -127,6 +128,55 @@ def test_a_primary_that_was_cut_off_comes_back_as_a_standby_and_keeps_its_data(s
     reading = "\n".join(pages.commands(PAGE, "Data that was set aside"))
     site.type(cut, pages.filled(reading, {"NAME": list_former_data(cut)[-1]}))
     assert "only here" in cut.read("former.sql").decode()
+
+
+def test_standbys_replace_a_primary_while_none_of_them_is_synchronous(site: Site) -> None:
+    """Patroni alone would promote nobody."""
+    own_database.three_hosts(site)
+    ciphertexts = [Ciphertext(site)]
+
+    # The primary stays by failsafe mode.
+    servers = wait_until_complete(site)
+    primary, standby = servers["primary"], servers["synchronous"]
+    close_postgresql_port(primary)
+    wait_until(lambda: not read_patroni_status(standby).get("sync_standby"))
+    etcd = primary.run("pgrep --exact etcd")
+    primary.run(f"kill -STOP {etcd}")
+    wait_until(lambda: answer(site.client(standby.name, retries=ONCE).create_key) == "served")
+    primary.run(f"kill -CONT {etcd}")
+    primary.network.drop_nothing()
+    servers = wait_until_complete(site)
+    assert "standby_taking_over" in servers["primary"].run("journalctl --unit keystead-database")
+    ciphertexts.append(Ciphertext(site))
+
+    # A new primary is lost before any standby has seen its timeline.
+    lost, standby = servers["synchronous"], servers["standby"]
+    timeline = read_patroni_status(servers["primary"])["timeline"]
+    close_postgresql_port(lost)
+    (handing_over,) = pages.commands(PAGE, "Hand over before maintenance")
+    site.type(lost, pages.filled(handing_over, {"host-b": lost.name}))
+    wait_until(lambda: query(lost, "SELECT pg_is_in_recovery()") == "f")
+    copies = len(list_former_data(lost))
+    lose(site, lost)
+    wait_until(lambda: answer(site.client(standby.name, retries=ONCE).create_key) == "served")
+    wait_until(lambda: read_patroni_status(standby).get("timeline") == timeline + 2)
+    lost.network.drop_nothing()
+    bring_back(site, lost)
+    wait_until(lambda: len(list_former_data(lost)) > copies)
+    wait_until_complete(site)
+    for ciphertext in (*ciphertexts, Ciphertext(site)):
+        ciphertext.require_decrypted()
+
+
+def close_postgresql_port(host: Machine) -> None:
+    """Drop all packets to a host's PostgreSQL."""
+    host.network.run("iptables", "-w", "-A", "INPUT", "-p", "tcp", f"--dport={POSTGRESQL_PORT}", "-j", "DROP")
+
+
+def read_patroni_status(host: Machine) -> dict:
+    """Return what a host's Patroni reports about its server."""
+    certificate, key = OF_SERVER
+    return json.loads(host.run(f"curl -sk --cert {certificate} --key {key} https://127.0.0.1:{PATRONI_PORT}/patroni"))
 
 
 def test_status_names_a_full_disk_a_stuck_standby_and_a_dead_primary(image: Disk, tmp_path: Path) -> None:

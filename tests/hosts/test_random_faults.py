@@ -15,14 +15,12 @@ from tests.hosts import debian, own_database
 from tests.hosts.random_faults.report import Report
 from tests.hosts.random_faults.runner import Runner
 from tests.hosts.random_faults.schedule import (
-    ROLES,
     Fault,
     Heal,
     Inject,
     Kind,
     RequireService,
     Step,
-    Wait,
     find_required_endpoints,
     plan_rounds,
 )
@@ -34,8 +32,6 @@ REVISION = os.environ.get("KEYSTEAD_REVISION") or None
 """The Git revision of the program under test; by default the files of this checkout."""
 DISK_BYTES = 16 << 30
 """The file of a disk is sparse, and filling it writes nothing."""
-SECONDS_UNTIL_STANDBY_IS_DROPPED = 10
-"""After which a primary has told etcd that its unreachable standby is no longer synchronous."""
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_800 + 180 * FAULT_COUNT)]
 
@@ -68,27 +64,16 @@ def test_no_acknowledged_change_is_lost_and_service_returns(release: int) -> Non
         require_survival(release, seed, plan_rounds(seed, FAULT_COUNT))
 
 
-def plan_overlap(first: Fault, seconds: float, second: Fault) -> list[Step]:
-    """Return a round that requires service during two faults, which begin some seconds apart."""
-    service = RequireService(find_required_endpoints([first, second]))
-    return [Inject(first), Wait(seconds), Inject(second), service, Heal(second), Heal(first)]
-
-
-def test_a_standby_takes_over_where_patroni_alone_would_wait() -> None:
-    """Few random schedules have these faults in this order."""
-    closed, closed_successor = (Fault(Kind.ONE_WAY_CONNECTIONS, (role,), "inbound") for role in ROLES[:2])
-    frozen_etcd, power_cut = Fault(Kind.FREEZE, ("primary",), "etcd"), Fault(Kind.POWER_CUT, ("primary",))
-    rounds = [
-        [Inject(closed), RequireService(find_required_endpoints([closed])), Heal(closed)],
-        # Failsafe mode keeps the primary: first while etcd names a synchronous standby, then while it names none.
-        plan_overlap(frozen_etcd, 2, closed),
-        plan_overlap(closed, SECONDS_UNTIL_STANDBY_IS_DROPPED, frozen_etcd),
-        plan_overlap(closed, SECONDS_UNTIL_STANDBY_IS_DROPPED, power_cut),
-        # The successor begins a timeline that no other server ever sees.
-        [
-            *(Inject(closed_successor), Inject(power_cut), Wait(35), Heal(power_cut)),
-            *(RequireService(find_required_endpoints([closed_successor])), Heal(closed_successor)),
-        ],
+def test_a_primary_that_accepts_no_connections_is_replaced() -> None:
+    """Patroni alone leaves it in place: by its lease, and in the second round by failsafe mode."""
+    closed, frozen_etcd = (
+        Fault(Kind.ONE_WAY_CONNECTIONS, ("primary",), "inbound"),
+        Fault(Kind.FREEZE, ("primary",), "etcd"),
+    )
+    service = RequireService(find_required_endpoints([closed]))
+    rounds: list[list[Step]] = [
+        [Inject(closed), service, Heal(closed)],
+        [Inject(frozen_etcd), Inject(closed), service, Heal(closed), Heal(frozen_etcd)],
     ]
     require_survival(min(debian.CODENAMES), 0, rounds)
 
