@@ -38,6 +38,8 @@ class Container:
         self._command, self._network, self._policy = command, network, policy
         self._stopping = threading.Event()
         self._process: subprocess.Popen[bytes] | None = None
+        self.sub_paths: list[Path] = []
+        """The directories inside volumes that it mounts. As a kubelet does, it creates missing ones when it starts."""
         self.thread = threading.Thread(target=self._run)
 
     def stop(self, deadline: float) -> None:
@@ -61,6 +63,10 @@ class Container:
             self._process.kill()
 
     def _run(self) -> None:
+        for path in self.sub_paths:
+            with suppress(FileExistsError):
+                path.mkdir()
+                path.chmod(path.parent.stat().st_mode)
         while True:
             with self.entrance.with_suffix(".log").open("ab") as log:
                 command = [self.entrance, *self._command]
@@ -200,7 +206,10 @@ class Pod:
         policy = self._spec["restartPolicy"]
         if spec not in self._spec["containers"]:
             policy = spec.get("restartPolicy", "Never" if policy == "Never" else "OnFailure")
-        return Container(spec, command, entrance, self.network, policy)
+        container = Container(spec, command, entrance, self.network, policy)
+        volume_mounts = spec.get("volumeMounts", ())
+        container.sub_paths = [folders[each["name"]] / each["subPath"] for each in volume_mounts if "subPath" in each]
+        return container
 
     def _environment(self, spec: Object) -> dict[str, str]:
         found = {}

@@ -51,6 +51,7 @@ def test_an_installation_is_upgraded_while_it_serves_and_then_removed(cluster: C
     install(cluster)
     encrypt(cluster)
     assert "version 2 is installed" in cluster.type(*section("Run commands"))
+    eventually(lambda: list(cluster.kubelet.disks.glob("*/journal/*.sqlite")), "a copy of the journal on a volume")
     assert "--set modules.count=2" in refusal(cluster, f"{UPGRADE} --set modules.count=3")
     assert "founded without --identity" in refusal(cluster, f"{UPGRADE} --set identity.enabled=true")
 
