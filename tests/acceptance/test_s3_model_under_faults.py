@@ -8,6 +8,7 @@ from threading import Event
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
+from keystead.services.storage import stored_listings
 from tests.acceptance.object_cleanup import Backend
 from tests.acceptance.radosgw import running_radosgw
 from tests.acceptance.s3_model.history import History
@@ -142,6 +143,25 @@ def test_lifecycle_rules_that_count_days_leave_no_records_behind(target, backend
             len(backend.list_records(f"amendments/{history.bucket}/")) == len(versions) == (11 if is_versioned else 5)
         )
         history.finish()
+
+
+@pytest.mark.parametrize("store", [RADOSGW])
+def test_a_listing_continues_after_the_version_null(target, backend, monkeypatch):
+    """Both for clients and for the sweep, which would otherwise delete the amendments of the older versions."""
+    history = History(target)
+    history.call("put_bucket_versioning", VersioningConfiguration={"Status": "Enabled"})
+    for key in ("a", "a", "a", "a b", "a b"):
+        history.call("put_object", Key=key, Body=b"content")
+        history.call("rewrap_object", Key=key, SSEKMSKeyId=target.kms_keys[0])
+    history.call("put_bucket_versioning", VersioningConfiguration={"Status": "Suspended"})
+    history.call("delete_object", Key="a")
+    history.call("put_object", Key="a b", Body=b"null")
+    history.call("put_bucket_versioning", VersioningConfiguration={"Status": "Enabled"})
+    history.call("put_object", Key="a", Body=b"newest")
+    history.call("list_object_versions", PaginationConfig={"PageSize": 1})
+    monkeypatch.setattr(stored_listings, "MOST", 2)
+    backend.sweep(days_later=2)
+    history.finish()
 
 
 @pytest.mark.parametrize("store", [RADOSGW])

@@ -11,6 +11,7 @@ import msgspec
 from keystead.core.objects.documents import name_of, parse_document
 from keystead.services.storage.exact_names import ExactNames
 from keystead.services.storage.object_store import ObjectStore, quoted, require_success, unavailable
+from keystead.services.storage.store_products import StoreProduct
 
 MOST: Final = 1_000
 _FOLDER: Final = ".versions"
@@ -79,6 +80,11 @@ class StoredListing:
         Raises ServiceError, also if the object store reports more entries but makes no progress.
         """
         start = name, identifier
+        if identifier == "null" and self._store.product is StoreProduct.CEPH:
+            # Ceph can take this marker for the end of the key, and would skip the key's older versions.
+            for entry in await self._list_versions_after_null(name) if name.startswith(prefix) else ():
+                yield name, entry
+            identifier = ""
         async for listed, entry in self._completed(prefix, name, identifier):
             if listed > name or (listed == name and identifier):  # an entry can reappear with its directory
                 name, identifier = listed, entry.findtext("{*}VersionId", "")
@@ -117,6 +123,24 @@ class StoredListing:
                     yield shorter, one
             if not fetched or _identity(entry) not in fetched:
                 yield listed, entry
+
+    async def _list_versions_after_null(self, name: str) -> list[Element]:
+        """Return the versions of one object that are older than its version ``null``, or all if that is gone."""
+        versions: dict[str, Element] = {}
+        marker = ""
+        while True:
+            page = await self._read(name, name if marker else "", marker)
+            get_name = _decoded_name if page.findtext("{*}EncodingType") == "url" else _shown_name
+            entries = self._entries(page)
+            versions |= {entry.findtext("{*}VersionId", ""): entry for entry in entries if get_name(entry) == name}
+            if page.findtext("{*}IsTruncated") != "true" or any(get_name(entry) != name for entry in entries):
+                break
+            next_marker = next((version for version in reversed(versions) if version != "null"), "")
+            if next_marker == marker:
+                raise unavailable()
+            marker = next_marker
+        start = list(versions).index("null") + 1 if "null" in versions else 0
+        return list(versions.values())[start:]
 
     def _entries(self, page: Element) -> list[Element]:
         return [element for element in page if name_of(element) in self._kind.entries]
