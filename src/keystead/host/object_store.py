@@ -13,7 +13,7 @@ import shutil
 import ssl
 import sysconfig
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
@@ -24,7 +24,7 @@ from keystead.core.ports import Randomness
 from keystead.core.protocols.sigv4.any_request import Signer
 from keystead.errors import NotFoundError, OperatorError
 from keystead.host.data_directory import LOGS, OBJECT_STORE, OBJECT_STORE_KEY, OBJECT_STORE_READ_ONLY_KEY
-from keystead.host.endpoint import PAUSE, healthy, response
+from keystead.host.endpoint import PATIENCE, PAUSE, response
 from keystead.host.listener import bind
 from keystead.host.optional_packages import installation
 from keystead.host.plan import Role
@@ -220,10 +220,22 @@ async def until_usable(ports: Sequence[int]) -> None:
     context.load_cert_chain(own, OBJECT_STORE / _KEY)
     port = dict(zip(_PORTS, ports, strict=True))
     while not (  # noqa: ASYNC110  # another process: there is no event to wait for
-        await healthy(_HOST, port["s3.port"], tls=False)
+        await is_s3_port_healthy(port["s3.port"])
         and b'"DataNodes":[{' in await response(_HOST, port["master.port"], "/dir/status", context)
     ):
         await asyncio.sleep(PAUSE)
+
+
+async def is_s3_port_healthy(port: int) -> bool:
+    """Whether ``GET /healthz`` returns 200. Reads only the status line: SeaweedFS 4.18 leaves the connection open."""
+    try:
+        async with asyncio.timeout(PATIENCE):
+            reader, writer = await asyncio.open_connection(_HOST, port)
+            with closing(writer):
+                writer.write(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+                return (await reader.readline()).startswith(b"HTTP/1.1 200 ")
+    except (OSError, TimeoutError):
+        return False
 
 
 def _socket(option: str, port: int) -> Path:

@@ -14,6 +14,7 @@ import pytest
 from keystead.errors import NotFoundError
 from keystead.host import object_store
 from keystead.host.data_directory import OBJECT_STORE
+from keystead.host.object_store import is_s3_port_healthy
 from keystead.host.synchronous_files import is_synchronous
 from keystead.host.system import HostClock
 from keystead.host.weed import WeedBuild
@@ -121,3 +122,18 @@ def test_a_start_waits_until_objects_can_be_read(tmp_path: Path, monkeypatch: py
 
     asyncio.run(start())
     assert [request.split()[1] for request in asked] == [b"/dir/status"] * 2
+
+
+def test_the_s3_port_is_healthy_although_the_connection_stays_open():
+    async def scenario():
+        connections = []
+
+        def respond(_reader, writer):
+            connections.append(writer)
+            writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+
+        async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
+            assert await is_s3_port_healthy(server.sockets[0].getsockname()[1])
+            connections[0].close()
+
+    asyncio.run(scenario())
